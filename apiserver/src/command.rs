@@ -244,13 +244,13 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     // The process exits when one of these panics or returns.
     let mut tasks = tokio::task::JoinSet::new();
     if !credentials.names_all_servers() {
-        tasks.spawn(crate::server::routes::monitor_routes(bus.clone(), Arc::new(nats.clone())));
+        tasks.spawn(crate::server::routes::monitor_routes(bus.clone(), Arc::new(nats.clone()), replica.liveness()));
     }
     let denials = Arc::new(Denials::default());
     api = api.with_denials(denials.clone());
     tasks.spawn(denials.share(nats.clone(), arguments.id, {
-        let replica = replica.clone();
-        move || kubus_storage::member_ids(&replica)
+        let liveness = replica.liveness();
+        move || liveness.table().members.iter().copied().collect()
     }));
     if let Some(oidc) = Oidc::new(arguments.oidc)?.map(Arc::new) {
         api = api.with_oidc(oidc.clone());
@@ -286,8 +286,8 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     let event_ttl = Duration::from_secs(arguments.event_ttl);
     tasks.spawn(optional(event_ttl::run(api.for_own_tasks(), store.leadership(), event_ttl)));
     let (latest, members) = tokio::sync::watch::channel(Vec::new());
-    let (polled, unready) = tokio::sync::watch::channel(Default::default());
-    tasks.spawn(unready_members::run(api.for_own_tasks(), replica.clone(), polled));
+    let (changes, unready) = tokio::sync::watch::channel(Default::default());
+    tasks.spawn(unready_members::run(api.for_own_tasks(), replica.clone(), changes));
     tasks.spawn(monitor::run(store.clone(), latest, unready));
     registry.register_collector(Box::new(monitor::Metrics {
         members,

@@ -10,6 +10,7 @@ pub use kubus_validation::authorization::{Attributes, Decision};
 
 use crate::authenticate::Caller;
 use components::{Role, Verdict};
+use kubus_liveness::LIVENESS_PATH;
 use kubus_proto::kinds::custom::DEFINITIONS_PATH;
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
@@ -88,7 +89,9 @@ const KUBUS_PATHS: &str = "/kubus";
 fn is_readable_by_components(path: &str) -> bool {
     // Routing ignores trailing slashes, so this check must too.
     let path = path.trim_end_matches('/');
-    !path.starts_with(KUBUS_PATHS) || [STATUS_PATH, IDENTITY_PATH].contains(&path) || path.starts_with(DEFINITIONS_PATH)
+    !path.starts_with(KUBUS_PATHS)
+        || [STATUS_PATH, IDENTITY_PATH, LIVENESS_PATH].contains(&path)
+        || path.starts_with(DEFINITIONS_PATH)
 }
 
 /// Whether a path is `/GROUP/VERSION/RESOURCE`.

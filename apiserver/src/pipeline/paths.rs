@@ -9,6 +9,7 @@ use crate::discovery::{self, Document};
 use crate::flow_control::{Flow, Request, Seat, SeatMetrics};
 use crate::{aggregation, bootstrap, openapi};
 use kubus_client::etag;
+use kubus_liveness::LIVENESS_PATH;
 use kubus_proto::atomic::ATOMIC_APPLY_PATH;
 use kubus_proto::binding::BINDINGS_PATH;
 use kubus_proto::credentials::{CREDENTIALS_PATH, RENEW_PATH};
@@ -95,6 +96,7 @@ impl Api {
             BACKUP_PATH => self.backup(&call).await,
             OFFSITE_PATH => self.offsite(&call).await,
             STATUS_PATH => response::value(200, &self.store.status()),
+            LIVENESS_PATH => response::value(200, &*self.store.liveness_table()),
             CLOCKS_PATH => response::value(200, &self.clocks().await),
             IDENTITY_PATH => self.identity(),
             DEFINITIONS_PATH => {

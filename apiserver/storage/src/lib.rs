@@ -16,7 +16,7 @@ pub use history::timeline::Timeline;
 pub use quota::{Budget, Usage};
 pub use raft::backup::pieces::{BackupPieces, Verified, backup_excerpt, backup_of_store, verify_backup};
 pub use raft::direct::{Direct, ForwardHandler, PeerIdentity};
-pub use raft::readiness::{member_ids, poll_readiness};
+pub use raft::liveness::Liveness;
 pub use raft::start::start_with;
 pub use raft::transfer::SNAPSHOT_STEP;
 pub use raft::usage::memory_limit;

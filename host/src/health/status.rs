@@ -56,7 +56,9 @@ impl Status {
             print_line!("");
             let connected = async {
                 let bus = connection::connect(home).await?.with_deadline(READ_TIMEOUT);
-                anyhow::Ok((members::print(&bus).await?, bus))
+                let members = members::print(&bus).await?;
+                members::liveness(&bus).await?.lines().iter().for_each(|line| print_line!("{line}"));
+                anyhow::Ok((members, bus))
             };
             let connected = connected.await;
             let mut has_leader = false;

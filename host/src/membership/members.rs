@@ -6,6 +6,7 @@ use crate::{Home, connection};
 use anyhow::Context;
 use k8s_openapi::api::core::v1::Namespace;
 use kubus_client::{Api, Bus, BusError};
+use kubus_liveness::{LIVENESS_PATH, Table};
 use kubus_proto::join::MEMBERS_PATH;
 use kubus_proto::request::Method;
 use kubus_proto::server_status::{Health, Member};
@@ -39,6 +40,16 @@ pub async fn list(bus: &Bus) -> anyhow::Result<Vec<Member>> {
                 .iter()
                 .map(|&id| Member { id, is_voter: true, is_leader: status.leader == Some(id), health, lag: None })
                 .collect())
+        }
+        response => Ok(typed::decode(&response?)?),
+    }
+}
+
+/// The liveness table of some member. It is empty if that member is of release 0.5.0.
+pub async fn liveness(bus: &Bus) -> anyhow::Result<Table> {
+    match bus.request_ok(ApiRequest::new(Method::Get, LIVENESS_PATH)).await {
+        Err(BusError::Api(error)) if matches!(error.reason, Reason::NotFound | Reason::Forbidden) => {
+            Ok(Table::default())
         }
         response => Ok(typed::decode(&response?)?),
     }

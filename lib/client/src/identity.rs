@@ -62,8 +62,8 @@ pub fn permissions(identity: &str, role: &Role) -> Permissions {
             publish = ["kubus.ev.>", "kubus.bm", "kubus.bm.>", "kubus.raft.>", "kubus.node.*.open", "_INBOX.>"]
                 .map(str::to_owned)
                 .to_vec();
-            // Its pings of the NATS server, and its reports of which routes work.
-            publish.extend(["ping", "routes"].map(|name| format!("kubus.api.{}.{name}", subject::token(identity))));
+            // Its pings of the NATS server.
+            publish.push(format!("kubus.api.{}.ping", subject::token(identity)));
             publish.push(subject::TOUCHES.to_owned());
             subscribe.push(subject::USAGES.to_owned());
             publish.push(RELAYED.to_owned());

@@ -1,4 +1,4 @@
-//! Notices that this process is starved of CPU time, and lengthens its timeouts meanwhile.
+//! This process's health score, after Lifeguard: how late its timers are. Its timeouts grow with the score.
 //!
 //! A starved process sees every peer respond late. If it reacted as it does to a failed peer, with retries, probes and
 //! elections, it would have even less time for its work. A process that is not starved keeps its short timeouts, and so
@@ -6,6 +6,7 @@
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
@@ -13,76 +14,104 @@ use tokio::time::{Instant, sleep_until};
 
 /// Timers on a busy host are at most this late. With twice this delay, timeouts are twice as long.
 const NORMAL_DELAY: Duration = Duration::from_millis(20);
-/// The interval of samples while timers are on time.
-const QUIET_INTERVAL: Duration = Duration::from_millis(950);
-/// The interval otherwise. With a multiple of a CPU quota's 100 ms period, timers would expire just as the quota is renewed.
-const INTERVAL: Duration = Duration::from_millis(250);
-/// A process that runs at the start of a quota's period is throttled this much later.
-const TRIAL: Duration = Duration::from_millis(50);
+/// The mean interval of samples while timers are on time. Otherwise there are [`SAMPLES`] in this time.
+const INTERVAL: Duration = Duration::from_secs(1);
 /// The median of this many samples counts, so a single pause changes nothing.
 const SAMPLES: usize = 5;
-/// Values of the stretch.
+/// Values of the score.
 const NORMAL_PERCENT: u32 = 100;
 const STARVED_PERCENT: u32 = 200;
 const LIMIT_PERCENT: u32 = 800;
-/// What each sample keeps of the stretch while some timers are late. Longer timeouts reduce the load, which must not end them.
+/// What each sample keeps of the score while some timers are late. Longer timeouts reduce the load, which must not end them.
 const DECAY_PERCENT: u32 = 97;
 /// A process that gets this much of a core is busy.
 const BUSY_SHARE: f64 = 0.25;
 
-/// The kernel starves whole processes, so all components of one share this.
-static STRETCH_PERCENT: AtomicU32 = AtomicU32::new(NORMAL_PERCENT);
-/// Whether this process was busy during the last sample.
+/// The kernel starves whole processes, so all components of one share the score.
+static PERCENT: AtomicU32 = AtomicU32::new(NORMAL_PERCENT);
 static IS_BUSY: AtomicBool = AtomicBool::new(false);
 
-fn percent() -> u32 {
-    STRETCH_PERCENT.load(Ordering::Relaxed)
+thread_local! {
+    static SIMULATED: Cell<Option<Score>> = const { Cell::new(None) };
+}
+
+/// The health score.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Score {
+    /// The length of timeouts, from 100 to 800.
+    pub percent: u32,
+    /// Whether the process uses so much CPU time that its own work explains a late timer.
+    pub is_busy: bool,
+}
+
+impl Score {
+    pub const NORMAL: Self = Self { percent: NORMAL_PERCENT, is_busy: false };
+
+    /// Whether timers are so late that timeouts say little about others.
+    pub fn is_starved(self) -> bool {
+        self.percent >= STARVED_PERCENT
+    }
+}
+
+/// The current score.
+pub fn score() -> Score {
+    let of_process = || Score { percent: PERCENT.load(Ordering::Relaxed), is_busy: IS_BUSY.load(Ordering::Relaxed) };
+    SIMULATED.get().unwrap_or_else(of_process)
+}
+
+/// Gives this thread the score of the simulated host that it runs next.
+pub fn simulate(score: Score) {
+    SIMULATED.set(Some(score));
 }
 
 /// `timeout`, or up to eight times as long while this process's timers are late. It does not suit a lease on which
 /// other processes rely.
 pub fn stretch(timeout: Duration) -> Duration {
-    timeout * percent() / NORMAL_PERCENT
+    timeout * score().percent / NORMAL_PERCENT
 }
 
-/// Whether this process's timers are so late that its timeouts say little about others.
+/// See [`Score::is_starved`].
 pub fn is_starved() -> bool {
-    percent() >= STARVED_PERCENT
+    score().is_starved()
 }
 
 /// Whether this process is starved although it uses little CPU time, so that another host would do its work better. The
 /// load of a busy process would only follow the work.
 pub fn is_throttled() -> bool {
-    is_starved() && !IS_BUSY.load(Ordering::Relaxed)
+    is_starved() && !score().is_busy
 }
 
-/// Whether this process's timers have been on time, and one is now. [`is_starved`] lags by a second or two.
-pub async fn has_time_to_spare() -> bool {
-    let due = Instant::now() + TRIAL;
-    sleep_until(due).await;
-    due.elapsed() <= NORMAL_DELAY && percent() == NORMAL_PERCENT
-}
-
-/// Keeps measuring how late timers are. Without this task, as in simulations, [`stretch`] changes nothing.
+/// Keeps this process's score current. Without this task, it stays normal.
 pub async fn monitor() {
-    let mut estimate = Estimate::default();
     let mut is_reported = false;
-    loop {
-        let began = Instant::now();
-        let used_before = cpu_time();
-        let due = began + estimate.interval();
-        sleep_until(due).await;
-        estimate.record(due.elapsed());
-        let share = cpu_time().saturating_sub(used_before).div_duration_f64(began.elapsed());
-        IS_BUSY.store(share >= BUSY_SHARE, Ordering::Relaxed);
-        STRETCH_PERCENT.store(estimate.percent, Ordering::Relaxed);
-        if !is_reported && is_starved() {
+    measure(cpu_time, |score| {
+        IS_BUSY.store(score.is_busy, Ordering::Relaxed);
+        PERCENT.store(score.percent, Ordering::Relaxed);
+        if !is_reported && score.is_starved() {
             tracing::warn!("this process is starved of CPU time; lengthening its timeouts");
             is_reported = true;
-        } else if is_reported && estimate.percent == NORMAL_PERCENT {
+        } else if is_reported && score.percent == NORMAL_PERCENT {
             tracing::info!("this process is no longer starved of CPU time");
             is_reported = false;
         }
+    })
+    .await;
+}
+
+/// Keeps measuring how late the timers of this runtime are, and passes each score to `publish`.
+pub async fn measure(cpu_time: fn() -> Duration, mut publish: impl FnMut(Score)) {
+    let mut estimate = Estimate::default();
+    let mut phase: f64 = 0.0;
+    loop {
+        // Regular samples could keep missing a periodic stall, such as that of a CPU quota.
+        phase = (phase + std::f64::consts::FRAC_1_SQRT_2).fract();
+        let began = Instant::now();
+        let used_before = cpu_time();
+        let due = began + estimate.interval().mul_f64(0.5 + phase);
+        sleep_until(due).await;
+        estimate.record(due.elapsed());
+        let share = cpu_time().saturating_sub(used_before).div_duration_f64(began.elapsed());
+        publish(Score { percent: estimate.percent, is_busy: share >= BUSY_SHARE });
     }
 }
 
@@ -104,7 +133,7 @@ impl Clock {
 
     pub fn now(&mut self) -> Duration {
         let previous = std::mem::replace(&mut self.read_at, Instant::now());
-        self.time += (self.read_at - previous) * NORMAL_PERCENT / percent();
+        self.time += (self.read_at - previous) * NORMAL_PERCENT / score().percent;
         self.time
     }
 
@@ -114,7 +143,7 @@ impl Clock {
     }
 }
 
-/// The stretch that the latest delays of timers call for. No I/O.
+/// The score that the latest delays of timers call for. No I/O.
 struct Estimate {
     delays: VecDeque<Duration>,
     percent: u32,
@@ -147,7 +176,7 @@ impl Estimate {
     }
 
     fn interval(&self) -> Duration {
-        if self.is_on_time() { QUIET_INTERVAL } else { INTERVAL }
+        if self.is_on_time() { INTERVAL } else { INTERVAL / SAMPLES as u32 }
     }
 }
 
@@ -181,7 +210,7 @@ mod tests {
 
     #[test]
     fn samples_are_frequent_only_after_a_late_timer() {
-        assert_eq!(after(&[1]).interval(), QUIET_INTERVAL);
-        assert_eq!(after(&[1, 50]).interval(), INTERVAL);
+        assert_eq!(after(&[1]).interval(), Duration::from_secs(1));
+        assert_eq!(after(&[1, 50]).interval(), Duration::from_millis(200));
     }
 }

@@ -4,25 +4,25 @@ use super::barrier::Barrier;
 use super::bulk::EventCarrier;
 use super::clock::StoreClock;
 use super::config::LEASE_MS;
-use super::early_election::EarlyElection;
+use super::direct::{Direct, DirectFirst};
 use super::health::Reporter;
 use super::leadership::Leadership;
+use super::liveness::heartbeat::Heartbeats;
+use super::liveness::own_row;
 use super::log::Log;
 use super::network::Peers;
 use super::propose::Proposer;
 use super::readiness::Readiness;
 use super::rollback::RollbackGuard;
-use super::router::Others;
 use super::server::Server;
 use super::state_machine::StateMachine;
 use super::transport::Transport;
 use super::types::TypeConfig;
-use super::{Replica, campaign, compact, leadership_transfer, pressure, spawn, types};
+use super::{Replica, campaign, compact, leadership_transfer, spawn, types};
 use crate::encryption::Keyring;
 use crate::publish::{Inbox, Publisher};
 use crate::quota::Budget;
 use crate::store::disk::Disk;
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -43,7 +43,8 @@ pub(super) struct Components {
     pub inbox: Inbox,
     /// Tells the state machine whether this replica is the leader.
     pub leading: Arc<AtomicBool>,
-    pub transport: Arc<dyn Transport>,
+    pub nats: Arc<dyn Transport>,
+    pub direct: Option<Arc<Direct>>,
     /// The wall clock, in milliseconds since the Unix epoch.
     pub clock: fn() -> i64,
 }
@@ -51,22 +52,17 @@ pub(super) struct Components {
 impl Components {
     /// Starts the replica's tasks. The caller must deliver incoming RPCs to the returned server.
     pub async fn assemble(self) -> Result<(Replica, Arc<Server>), String> {
-        let Self { id, config, disk, keyring, log, state_machine, inbox, leading, transport, clock } = self;
+        let Self { id, config, disk, keyring, log, state_machine, inbox, leading, nats, direct, clock } = self;
+        let transport: Arc<dyn Transport> = match direct.clone() {
+            Some(direct) => Arc::new(DirectFirst { direct, nats: nats.clone() }),
+            None => nats.clone(),
+        };
         let shared = state_machine.shared();
         let budget = Budget::new(disk.clone());
-        let peers = Peers::new(transport.clone(), disk.clone(), keyring.clone());
+        let peers = Peers::new(id, transport.clone(), disk.clone(), keyring.clone());
         let raft = types::Raft::build(id, Arc::new(config), peers.clone(), log.clone(), state_machine);
         let raft = raft.await.map_err(|error| error.to_string())?;
-        let servers = raft.server_metrics();
-        peers.router.relay_through(Box::new(move || {
-            let members = servers.borrow_watched().membership_config.clone();
-            let is_other = |other: &u64| *other != id;
-            Others {
-                members: members.nodes().map(|(other, _)| *other).filter(is_other).collect(),
-                voters: members.membership().voter_ids().filter(is_other).collect(),
-            }
-        }));
-        peers.follow_progress(&raft);
+        peers.follow(id, &raft);
         raft.run();
 
         let (sender, leadership) = watch::channel(false);
@@ -92,26 +88,26 @@ impl Components {
             readiness: readiness.clone(),
             rollback: rollback.clone(),
         };
-        let early = Arc::new(EarlyElection::new(raft.clone(), log.clone(), rollback.clone()));
+        let heartbeats = Heartbeats { id, liveness: peers.liveness.clone(), nats, direct };
         let server = Arc::new(Server::new(
-            reporter,
+            reporter.clone(),
             peers.clone(),
             keyring.clone(),
             leader_contact,
             vote_delay,
-            early.clone(),
+            heartbeats.clone(),
             budget.clone(),
         ));
         let tasks = vec![
             spawn(campaign::run(raft.clone(), last_leader_contact, log.clone(), peers.clone(), rollback)),
-            spawn(early.run(id, peers.clone())),
             spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())),
             spawn(publisher.run(inbox)),
             spawn(readiness.clone().check_reads(raft.clone(), barrier.clone(), position.clone())),
             spawn(readiness.clone().check_writes(log.clone())),
             spawn(compact::run(raft.clone(), log, shared.clone(), budget.clone())),
-            spawn(pressure::run(id, raft.clone(), peers.clone(), shared.clone(), budget.clone(), leadership.clone())),
-            spawn(leadership_transfer::run(id, raft.clone(), readiness.clone(), peers.clone(), leadership.clone())),
+            spawn(heartbeats.run(raft.clone())),
+            spawn(own_row::run(reporter, peers.clone(), budget.clone())),
+            spawn(leadership_transfer::run(id, raft.clone(), peers.liveness.clone(), leadership.clone())),
         ];
         let clock = StoreClock::new(id, shared.clone(), clock);
         let replica = Replica {

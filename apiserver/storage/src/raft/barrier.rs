@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// Maximum age of the last quorum acknowledgement for a lease read, which needs no heartbeat round. No member votes
 /// for another leader that soon. Members of different releases rely on the same value.
-pub(super) const LEASE_AGE: Duration = Duration::from_millis(400);
+const LEASE_AGE: Duration = Duration::from_millis(400);
 /// How long a read may wait.
 const BARRIER_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// How long a request to the leader waits before it watches for an election. Most complete sooner.

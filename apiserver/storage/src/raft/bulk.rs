@@ -123,7 +123,7 @@ async fn send_pieces(
     let refused = move |error: wire::WireError| CallError::Refused(target, error.to_string());
     let id: u64 = rng::random();
     let started = Instant::now();
-    let voters = peers.router.others().voters;
+    let voters = peers.other_voters();
     // Once set, it holds back the later pieces too, which would otherwise be sent twice.
     let is_paused = AtomicBool::new(false);
     // The error `None` pauses the transfer.

@@ -6,7 +6,6 @@
 //! without a leader for most of a minute.
 
 use super::config::LEASE_MS;
-use super::leadership_transfer;
 use super::log::{Log, VoteWrite};
 use super::network::Peers;
 use super::rollback::RollbackGuard;
@@ -55,6 +54,7 @@ pub async fn run(
     }
     let metrics = raft.metrics();
     let id = metrics.borrow_watched().id;
+    let mut servers = raft.server_metrics();
     let mut refusals: u32 = 0;
     loop {
         let jitter = Duration::from_millis(random() % JITTER_MS);
@@ -66,7 +66,12 @@ pub async fn run(
             () = wait_out_election(&mut vote_write) => {}
         }
         // The timer also expires on the leader, which receives no heartbeats.
-        wait_for_peers(&raft).await;
+        if servers.borrow_watched().state == ServerState::Leader {
+            if servers.wait_until(|server| server.state != ServerState::Leader).await.is_err() {
+                return;
+            }
+            continue;
+        }
         let campaigns = may_lead(&metrics.borrow_watched());
         if campaigns && rollback.may_support(id, log.last(), &peers).await {
             // A leader or a candidate may have appeared while the other members were asked.
@@ -115,10 +120,8 @@ async fn collect_votes(raft: &Raft, log: &Log, peers: &Peers) -> bool {
         let metrics = metrics.borrow_watched();
         (metrics.id, metrics.current_term)
     };
-    let (others, request) = (
-        leadership_transfer::other_voters(raft, id),
-        VoteRequest::<TypeConfig>::new(Vote::new(term + 1, id), log.last()),
-    );
+    let others = peers.other_voters();
+    let request = VoteRequest::<TypeConfig>::new(Vote::new(term + 1, id), log.last());
     let needed = others.len().div_ceil(2);
     for (rpc, limit) in [(rpc::PRE_VOTE, stretch(ELECTION_GRACE)), (rpc::VOTE, SLOWEST_COMMIT)] {
         let mut calls = FuturesUnordered::new();

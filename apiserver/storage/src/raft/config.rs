@@ -5,7 +5,7 @@ use openraft::{Config, ConfigError, SnapshotPolicy};
 /// Heartbeat interval, in milliseconds.
 pub const HEARTBEAT_MS: u64 = 120;
 /// The leader lease in milliseconds: no member votes for another candidate this soon after hearing from the leader. It
-/// prevents needless elections on a busy machine. Only `early_election.rs` ends it sooner.
+/// prevents needless elections on a busy machine.
 pub const LEASE_MS: u64 = 800;
 /// When openraft logs a vote request as late, in milliseconds. It requires less than the lease.
 const VOTE_MS: u64 = LEASE_MS - 1;

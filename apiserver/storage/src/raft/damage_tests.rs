@@ -160,7 +160,7 @@ async fn old_members_cannot_undo_a_restore() {
     let options = RaftOptions { keyring: cluster.keyring.clone(), restore: Some(file), ..options };
     let restored = start(options, Safeguards { epoch: 1, ..Safeguards::default() }).await.expect("starts");
     cluster.write(put(1, "late")).await;
-    let call = cluster.replicas[&2].peers.call::<(), ()>(1, wire::rpc::FREE_SPACE, &(), Duration::from_secs(20)).await;
+    let call = cluster.replicas[&2].peers.call::<(), i64>(1, wire::rpc::CLOCK, &(), Duration::from_secs(20)).await;
     assert!(call.expect_err("another epoch").to_string().contains("kubus join"));
     assert_eq!((restored.status().members, restored.state().len()), (vec![1], 1));
     restored.stop().await;

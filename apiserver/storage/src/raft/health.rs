@@ -1,17 +1,17 @@
 //! Members report their progress and state digests to each other. This needs no quorum.
 
 use super::network::{CallError, Peers};
-use super::readiness::{self, Readiness};
+use super::readiness::Readiness;
 use super::rollback::RollbackGuard;
 use super::state_machine::SharedState;
 use super::types::{LogId, Raft};
 use super::wire::rpc;
 use crate::store::disk::Disk;
-use futures::future::{join, join_all};
+use futures::future::join_all;
 use kubus_proto::server_status::{Health, Member};
 use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -67,9 +67,8 @@ impl Reporter {
 pub(super) async fn members(raft: &Raft, peers: &Peers, revision: u64) -> Vec<Member> {
     let membership = raft.metrics().borrow_watched().membership_config.membership().clone();
     let ids: Vec<u64> = membership.nodes().map(|(id, _)| *id).collect();
-    let (reports, polled) = join(fetch_reports(peers, &ids, Some(revision)), readiness::poll(peers, &ids)).await;
-    let unready: Vec<u64> = polled.iter().filter(|(_, is_ready)| !is_ready).map(|(id, _)| *id).collect();
-    evaluate(&reports, &membership.voter_ids().collect::<Vec<_>>(), &unready)
+    let reports = fetch_reports(peers, &ids, Some(revision)).await;
+    evaluate(&reports, &membership.voter_ids().collect::<Vec<_>>(), &peers.liveness.table().unready())
 }
 
 async fn fetch_reports(peers: &Peers, ids: &[u64], digest_at: Option<u64>) -> Vec<(u64, Result<Report, CallError>)> {
@@ -82,7 +81,7 @@ pub(super) async fn acknowledged_by(id: u64, peers: &Peers, others: &[u64]) -> O
     reports.filter(|report| report.is_leader).find_map(|report| *report.acknowledged.get(&id)?)
 }
 
-fn evaluate(reports: &[(u64, Result<Report, CallError>)], voters: &[u64], unready: &[u64]) -> Vec<Member> {
+fn evaluate(reports: &[(u64, Result<Report, CallError>)], voters: &[u64], unready: &BTreeSet<u64>) -> Vec<Member> {
     let received = || reports.iter().filter_map(|(_, report)| report.as_ref().ok());
     let newest = received().map(|report| report.revision).max().unwrap_or(0);
     let digests: Vec<u64> = received().filter_map(|report| report.digest).collect();
@@ -113,7 +112,7 @@ mod tests {
     fn member_that_responds_but_does_not_apply_the_log_is_not_healthy() {
         let reports =
             [(1, 9), (2, 9), (3, 5), (4, 5)].map(|(id, revision)| (id, Ok(Report { revision, ..Report::default() })));
-        let members = evaluate(&reports, &[1, 2, 3, 4], &[2, 4]);
+        let members = evaluate(&reports, &[1, 2, 3, 4], &[2, 4].into());
         let health: Vec<Health> = members.iter().map(|member| member.health).collect();
         assert_eq!(health, [Health::Healthy, Health::Healthy, Health::Healthy, Health::Unreachable]);
         assert_eq!(members[3].lag, Some(4), "it tells this member from a silent one");

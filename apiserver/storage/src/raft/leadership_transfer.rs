@@ -1,27 +1,16 @@
-//! Leadership transfer: when the leader shuts down, and when its disk is full or hangs, since only the leader accepts writes.
+//! Leadership transfer: when the leader shuts down, and when the liveness table shows a fitter successor.
 
-use super::network::Peers;
-use super::readiness::Readiness;
+use super::liveness::Liveness;
 use super::types::{Raft, TypeConfig};
-use super::wire::rpc;
+use kubus_liveness::Handover;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 /// How long the old leader waits for the new one.
 pub(super) const TRANSFER_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// Interval between the leader's checks of its store.
-const INTERVAL: Duration = Duration::from_millis(1_000);
-/// How long a member may take to report whether it can store.
-const FREE_SPACE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// All voters except this member.
-pub(super) fn other_voters(raft: &Raft, own: u64) -> Vec<u64> {
-    let metrics = raft.metrics();
-    let metrics = metrics.borrow_watched();
-    metrics.membership_config.membership().voter_ids().filter(|id| *id != own).collect()
-}
 
 /// Transfers leadership to the one of `members` with the longest log. Returns when another member leads, or after a
 /// timeout.
@@ -44,32 +33,26 @@ pub(super) async fn to_one_of(members: &[u64], raft: &Raft, own: u64) {
     }
 }
 
-/// Transfers leadership whenever this member leads and cannot store, until the replica stops.
-pub(super) async fn run(
-    own: u64,
-    raft: Raft,
-    readiness: Arc<Readiness>,
-    peers: Peers,
-    leadership: watch::Receiver<bool>,
-) {
-    loop {
-        super::campaign::wait_for_peers(&raft).await;
-        tokio::time::sleep(INTERVAL).await;
-        let leads = *leadership.borrow();
-        let Some(reason) = readiness.store_problem().filter(|_| leads) else { continue };
-        let other_voters = other_voters(&raft, own);
-        let mut candidates = Vec::new();
-        for id in &other_voters {
-            if peers.call::<(), ()>(*id, rpc::FREE_SPACE, &(), FREE_SPACE_TIMEOUT).await.is_ok() {
-                candidates.push(*id);
-            }
+/// Transfers leadership whenever that is due, until the replica stops.
+pub(super) async fn run(own: u64, raft: Raft, liveness: Arc<Liveness>, leadership: watch::Receiver<bool>) {
+    let started = Instant::now();
+    let mut handover = Handover::default();
+    let mut tables = liveness.subscribe();
+    let mut asked_in = None;
+    while tables.changed().await.is_ok() {
+        let table = tables.borrow_and_update().clone();
+        let term = raft.metrics().borrow_watched().current_term;
+        // A starved leader may learn only much later that its transfer has succeeded.
+        if asked_in.take_if(|asked_in| *asked_in < term).is_some() {
+            handover.record_done(started.elapsed());
         }
-        // A new leader must commit an entry before it can serve. If most disks are full, for example because the
-        // members share one, it cannot, and reads would fail too.
-        if candidates.len() > other_voters.len().div_ceil(2) {
-            // The log line comes second, since it may go to the disk that hangs.
-            to_one_of(&candidates, &raft, own).await;
-            tracing::warn!(reason, "the leader cannot store, and has asked another member to lead");
+        let successors = if *leadership.borrow() { table.successors(own) } else { Vec::new() };
+        let outdone = (!successors.is_empty()).then(|| table.leader_fitness(own));
+        if handover.is_due(outdone, started.elapsed()) {
+            let table = table.lines().join("\n");
+            tracing::warn!(?successors, "other members are fitter to lead; transferring the leadership{table}");
+            asked_in = Some(term);
+            to_one_of(&successors, &raft, own).await;
         }
     }
 }

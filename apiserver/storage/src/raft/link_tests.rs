@@ -22,6 +22,7 @@ struct Links {
     time_per_byte: Duration,
     /// When each host has sent what it has queued.
     free_at: BTreeMap<u64, Instant>,
+    /// Without the heartbeats of the liveness table, whose size is fixed.
     sent_bytes: usize,
     /// A third of the messages to these hosts arrive only with a retransmission.
     lossy: BTreeSet<u64>,
@@ -64,16 +65,6 @@ impl Network {
         network
     }
 
-    /// Also starts the task that only members with direct connections have.
-    async fn start_direct(size: u64) -> Self {
-        let network = Self::start(size).await;
-        for id in 1..=size {
-            let replica = network.replica(id);
-            tokio::spawn(lossy_leader::run(id, replica.raft.clone(), replica.peers.clone(), replica.leadership()));
-        }
-        network
-    }
-
     fn links(&self) -> std::sync::MutexGuard<'_, Links> {
         self.0.lock().expect("links")
     }
@@ -88,7 +79,6 @@ impl Network {
             let start = links.free_at.get(&from).copied().max(Some(Instant::now()))?;
             let end = start + links.time_per_byte * bytes as u32;
             links.free_at.insert(from, end);
-            links.sent_bytes += bytes;
             end + links.latency + links.retransmission_delay(to)
         };
         sleep_until(arrival).await;
@@ -110,6 +100,9 @@ impl Transport for Host {
             network.transmit(from, to, frame.len()).await?;
             let member = network.links().members.get(&to).cloned()?;
             let response = member.handle_frame(&rpc, &frame).await;
+            if rpc != liveness::heartbeat::RPC {
+                network.links().sent_bytes += frame.len() + response.len();
+            }
             network.transmit(to, from, response.len()).await.map(|()| response)
         });
         let response =
@@ -118,6 +111,7 @@ impl Transport for Host {
     }
 
     fn publish(&self, _: String, message: Bytes) -> BoxFuture<'_, Result<(), String>> {
+        self.network.links().sent_bytes += message.len();
         self.network.transmit(self.id, 0, message.len()).map(|_| Ok(())).boxed()
     }
 
@@ -134,7 +128,7 @@ fn large_write() -> Vec<Transaction> {
 #[tokio::test(start_paused = true)]
 async fn large_entry_is_sent_once_and_keeps_the_leader() {
     for (size, megabits, latency_ms) in [(3, 5, 1), (3, 1, 1), (5, 5, 1), (3, 5, 150)] {
-        let network = Network::start_direct(size).await;
+        let network = Network::start(size).await;
         network.links().time_per_byte = Duration::from_micros(8) / megabits;
         network.links().latency = Duration::from_millis(latency_ms);
         let mut leadership = network.replica(1).leadership();
@@ -217,7 +211,7 @@ async fn leader_that_only_sends_or_only_receives_is_replaced() {
 #[tokio::test(start_paused = true)]
 async fn leader_with_a_lossy_link_hands_over_to_a_member_with_good_links() {
     for (size, lossy) in [(3, &[1][..]), (5, &[1]), (5, &[1, 2])] {
-        let network = Network::start_direct(size).await;
+        let network = Network::start(size).await;
         network.links().lossy = lossy.iter().copied().collect();
         sleep(3 * RECOVERY).await;
         let leader = (1..=size).find(|id| network.replica(*id).is_leader()).expect("a leader");
@@ -236,7 +230,7 @@ async fn leader_stays_unless_another_member_offers_better_links() {
         ("every quorum needs the leader", 2, |links| links.lossy = [1].into()),
     ];
     for (case, size, impair) in cases {
-        let network = Network::start_direct(size).await;
+        let network = Network::start(size).await;
         let mut leadership = network.replica(1).leadership();
         leadership.mark_unchanged();
         impair(&mut network.links());

@@ -10,23 +10,21 @@ mod clock;
 mod compact;
 mod config;
 pub(crate) mod direct;
-mod early_election;
 mod epoch;
 mod health;
 mod hedge;
 mod leadership;
 mod leadership_transfer;
+pub(crate) mod liveness;
 mod log;
-mod lossy_leader;
 mod membership;
 mod messages;
 mod network;
 mod notices;
 mod open;
-mod pressure;
 mod propose;
 mod quorum_first;
-pub(crate) mod readiness;
+mod readiness;
 mod rewrite;
 mod rollback;
 mod router;
@@ -34,7 +32,6 @@ mod runtime;
 mod server;
 pub mod simulation;
 pub(crate) mod start;
-mod starved_leader;
 mod state_machine;
 pub(crate) mod transfer;
 mod transport;
@@ -71,8 +68,10 @@ use crate::store::{Consensus, MemberChange, StoreError};
 use barrier::Barrier;
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
+use kubus_liveness::Table;
 use kubus_proto::server_status::{Member, ServerStatus};
 use leadership_transfer::TRANSFER_TIMEOUT;
+use liveness::Liveness;
 use openraft::async_runtime::WatchReceiver;
 use propose::Proposer;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -121,6 +120,11 @@ impl Replica {
         self.proposer.budget.clone()
     }
 
+    /// This member's liveness table.
+    pub fn liveness(&self) -> Arc<Liveness> {
+        self.peers.liveness.clone()
+    }
+
     /// Returns the cause once this replica has failed, for example from a disk error. Only a restart can recover it.
     pub async fn failed(&self) -> String {
         // Unlike any of the metrics, the vote does not change with every write. Its channel closes when Raft ends.
@@ -145,8 +149,7 @@ impl Replica {
     }
 
     async fn transfer(&self) {
-        leadership_transfer::to_one_of(&leadership_transfer::other_voters(&self.raft, self.id), &self.raft, self.id)
-            .await;
+        leadership_transfer::to_one_of(&self.peers.other_voters(), &self.raft, self.id).await;
     }
 
     /// Stops immediately, like a crash, but closes the store.
@@ -239,6 +242,10 @@ impl Consensus for Replica {
 
     fn members(&self) -> BoxFuture<'_, Vec<Member>> {
         health::members(&self.raft, &self.peers, self.state().revision()).boxed()
+    }
+
+    fn liveness_table(&self) -> Arc<Table> {
+        self.peers.liveness.table()
     }
 
     fn clocks(&self) -> BoxFuture<'_, Vec<(u64, i64)>> {

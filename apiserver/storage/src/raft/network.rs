@@ -4,6 +4,7 @@ use super::bulk::{self, Transfers};
 use super::campaign::disown_early_vote;
 use super::config::HEARTBEAT_MS;
 use super::hedge::Hedge;
+use super::liveness::Liveness;
 use super::messages::{self, AppendResponse};
 use super::notices::Notices;
 use super::router::Router;
@@ -31,8 +32,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::Notify;
-use tokio::time::Instant;
 
 /// The interval is what a follower may take to sync a few entries. When a NATS server dies, requests in flight are lost
 /// and writes stall until they are resent.
@@ -62,6 +61,8 @@ pub enum CallError {
 
 /// Returns the last entry that a member has acknowledged to the leader with this vote.
 type ReadAcknowledged = Box<dyn Fn(u64, Vote) -> Option<LogId> + Send + Sync>;
+/// Returns the voters except this member.
+type ReadVoters = Box<dyn Fn() -> Vec<u64> + Send + Sync>;
 
 /// The RPC client for all members. Cheap to clone.
 #[derive(Clone)]
@@ -71,32 +72,43 @@ pub struct Peers {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) keyring: Arc<Keyring>,
     pub(super) notices: Notices,
-    /// Signalled when the response to a heartbeat was late or missing.
-    pub(super) late_heartbeat: Arc<Notify>,
+    pub(super) liveness: Arc<Liveness>,
+    other_voters: Arc<OnceLock<ReadVoters>>,
     acknowledged: Arc<OnceLock<ReadAcknowledged>>,
 }
 
 impl Peers {
-    /// Creates a client. Snapshots include the history on `disk`, and are encrypted with `keyring`.
-    pub fn new(transport: Arc<dyn Transport>, disk: Arc<dyn Disk>, keyring: Arc<Keyring>) -> Self {
+    /// Creates the client of member `id`. Snapshots include the history on `disk`, and are encrypted with `keyring`.
+    pub fn new(id: u64, transport: Arc<dyn Transport>, disk: Arc<dyn Disk>, keyring: Arc<Keyring>) -> Self {
+        let liveness = Arc::new(Liveness::new(id));
         Self {
-            router: Router::new(transport),
+            router: Router::new(transport, liveness.clone()),
             transfers: Arc::default(),
             disk,
             keyring,
             notices: Notices::default(),
-            late_heartbeat: Arc::default(),
+            liveness,
+            other_voters: Arc::default(),
             acknowledged: Arc::default(),
         }
     }
 
-    /// Lets a leader notice a member that has lost entries which it acknowledged.
-    pub(super) fn follow_progress(&self, raft: &Raft) {
+    /// Follows the voters of `raft`, and lets a leader notice a member that has lost entries which it acknowledged.
+    pub(super) fn follow(&self, own: u64, raft: &Raft) {
+        let servers = raft.server_metrics();
+        _ = self.other_voters.set(Box::new(move || {
+            servers.borrow_watched().membership_config.membership().voter_ids().filter(|id| *id != own).collect()
+        }));
         let metrics = raft.metrics();
         _ = self.acknowledged.set(Box::new(move |id, vote| {
             let metrics = metrics.borrow_watched();
             if metrics.vote == vote { *metrics.replication.as_ref()?.get(&id)? } else { None }
         }));
+    }
+
+    /// All voters except this member.
+    pub(super) fn other_voters(&self) -> Vec<u64> {
+        self.other_voters.get().map(|read| read()).unwrap_or_default()
     }
 
     /// Sends a request to `target` and waits for the response. `timeout` leaves out the transfer of a large request.
@@ -206,16 +218,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         _: RPCOption,
     ) -> RpcResult<AppendResult<TypeConfig>> {
         // A leader that can send but not receive must fall silent, or its heartbeats prevent the next election.
-        self.peers.router.ensure_responds(self.target).await.map_err(rpc_error)?;
+        if self.peers.liveness.table().is_silent(self.target) {
+            return Err(Unreachable::new(&CallError::Timeout(self.target)).into());
+        }
         let hedge = if request.entries.is_empty() { HEARTBEAT } else { APPEND };
         let frame = wire::frame(&request);
         // Read before the request is sent, so that a late conflict is not compared with a later acknowledgement.
         let acknowledged = self.peers.acknowledged.get().and_then(|read| read(self.target, request.vote));
-        let sent = Instant::now();
         let response = self.peers.send_hedged(self.target, rpc::APPEND, frame, hedge).await;
-        if request.entries.is_empty() && sent.elapsed() >= HEARTBEAT.interval {
-            self.peers.late_heartbeat.notify_waiters();
-        }
         let mut response: AppendResponse = response.map_err(rpc_error)?;
         if let AppendResponse::HigherVote(vote) = &mut response {
             disown_early_vote(vote, &request.vote);

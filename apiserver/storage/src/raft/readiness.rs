@@ -1,15 +1,13 @@
 //! Whether a member can store and serve. Raft knows neither: a follower remembers a leader that it can no longer reach,
 //! and a leader whose own writes hang keeps committing on the disks of its followers.
 
-use super::Replica;
 use super::barrier::Barrier;
 use super::campaign::{self, SLOWEST_COMMIT};
 use super::log::{Log, VoteWrite};
-use super::network::Peers;
 use super::state_machine::Position;
 use super::types::Raft;
 use crate::store::disk::Disk;
-use futures::future::join_all;
+use kubus_liveness::INTERVAL;
 use kubus_os::starvation::stretch;
 use openraft::async_runtime::WatchReceiver;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,12 +16,6 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The RPC that returns whether a member can serve.
-pub(super) const RPC: &str = "ready";
-/// Timeout of that RPC.
-const RPC_TIMEOUT: Duration = Duration::from_secs(1);
-/// Interval between checks.
-const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a member stays ready after its last linearizable read. An election takes less.
 const READ_GRACE: Duration = Duration::from_secs(5);
 /// Checks after which an unfinished write counts as hung. Counting them leaves out time in which the process was frozen.
@@ -42,15 +34,20 @@ impl Readiness {
         Self { disk, is_stalled: AtomicBool::new(false), last_read: Mutex::default() }
     }
 
+    /// Whether a write does not finish.
+    pub fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Ordering::Relaxed)
+    }
+
     /// Whether a write hangs for another reason than lack of space.
     pub fn is_hung(&self) -> bool {
-        self.is_stalled.load(Ordering::Relaxed) && self.disk.full().is_none()
+        self.is_stalled() && self.disk.full().is_none()
     }
 
     /// The reason if this member cannot store.
     pub fn store_problem(&self) -> Option<String> {
         let hung = || format!("a write to the store has not finished after {} s", SLOWEST_COMMIT.as_secs());
-        self.disk.full().or_else(|| self.is_stalled.load(Ordering::Relaxed).then(hung))
+        self.disk.full().or_else(|| self.is_stalled().then(hung))
     }
 
     /// The leader at the last read, if this member can serve. A full disk alone does not count against that, since
@@ -103,22 +100,4 @@ impl Readiness {
             }
         }
     }
-}
-
-/// The ids of all members, as far as this one knows them.
-pub fn member_ids(replica: &Replica) -> Vec<u64> {
-    replica.raft.metrics().borrow_watched().membership_config.nodes().map(|(id, _)| *id).collect()
-}
-
-/// Asks every member whether it can serve.
-pub async fn poll_readiness(replica: &Replica) -> Vec<(u64, bool)> {
-    poll(&replica.peers, &member_ids(replica)).await
-}
-
-pub(super) async fn poll(peers: &Peers, ids: &[u64]) -> Vec<(u64, bool)> {
-    let ask = |id: u64| async move {
-        let response = peers.call::<(), bool>(id, RPC, &(), stretch(RPC_TIMEOUT)).await;
-        (id, response.unwrap_or(false))
-    };
-    join_all(ids.iter().copied().map(ask)).await
 }

@@ -90,7 +90,7 @@ impl RollbackGuard {
 
     async fn ask_members(&self, candidate: u64, peers: &Peers) {
         let own = self.raft.metrics().borrow_watched().id;
-        let mut others = BTreeSet::from_iter(peers.router.others().voters);
+        let mut others = BTreeSet::from_iter(peers.other_voters());
         // It may have joined while this member was down.
         if candidate != own {
             others.insert(candidate);

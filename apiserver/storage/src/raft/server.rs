@@ -1,34 +1,30 @@
 //! The server side of Raft RPCs.
 
+use super::barrier;
 use super::bulk::Collector;
-use super::direct::{Direct, INTRODUCE};
-use super::early_election::{self, EarlyElection};
 use super::health::Reporter;
+use super::liveness::heartbeat::{self, Heartbeats};
 use super::messages::{self, AppendResponse};
 use super::network::Peers;
 use super::rollback::{self, RollbackGuard};
 use super::transfer::{Receiver, SNAPSHOT_STEP};
 use super::types::{Raft, Vote};
 use super::wire::{Message, rpc};
-use super::{barrier, lossy_leader, readiness, starved_leader};
 use crate::encryption::Keyring;
 use crate::quota::Budget;
 use bytes::Bytes;
 use futures::StreamExt;
-use kubus_client::connection::FULL_PACKET_BYTES;
 use kubus_proto::subject;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
 use serde::Serialize;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 /// Maximum number of requests handled concurrently. Others wait in the subscription.
 const CONCURRENT: usize = 256;
-/// Makes the response to an introduction fill an Ethernet packet. A link that drops those is of no use.
-const PADDING: [u8; FULL_PACKET_BYTES] = [0; FULL_PACKET_BYTES];
 
 /// Handles the RPCs of one member.
 pub struct Server {
@@ -38,12 +34,10 @@ pub struct Server {
     leader_contact: watch::Sender<Instant>,
     /// Vote requests are rejected until this time.
     no_votes_until: Instant,
-    early: Arc<EarlyElection>,
+    heartbeats: Heartbeats,
     reporter: Reporter,
     peers: Peers,
     pieces: Collector,
-    /// Has the handler of forwarded API requests.
-    pub(super) direct: OnceLock<Arc<Direct>>,
     budget: Arc<Budget>,
 }
 
@@ -58,18 +52,17 @@ impl Server {
         keyring: Arc<Keyring>,
         leader_contact: watch::Sender<Instant>,
         vote_delay: Duration,
-        early: Arc<EarlyElection>,
+        heartbeats: Heartbeats,
         budget: Arc<Budget>,
     ) -> Self {
         let (raft, disk) = (reporter.raft.clone(), reporter.disk.clone());
         Self {
             snapshots: Receiver::new(raft.clone(), reporter.shared.clone(), disk, keyring),
             raft,
-            early,
+            heartbeats,
             reporter,
             peers,
             pieces: Collector::new(),
-            direct: OnceLock::new(),
             budget,
             leader_contact,
             no_votes_until: Instant::now() + vote_delay,
@@ -93,12 +86,7 @@ impl Server {
                 // These wait for others and have their own limits. They must not keep a heartbeat waiting.
                 let permit = (![rpc::RELAY, rpc::FORWARD].contains(&rpc)).then_some(permit);
                 let response = match (rpc, theirs) {
-                    (INTRODUCE, theirs) if theirs == epoch => {
-                        let endpoint = server.direct.get().map(|direct| direct.listener.introduce(&request.payload));
-                        let response = encode(endpoint.ok_or_else(|| "it accepts no direct connections".to_owned()));
-                        [&response[..], &PADDING[..]].concat().into()
-                    }
-                    (rpc, theirs) if theirs == epoch => server.handle_frame(rpc, &request.payload).await,
+                    (rpc, theirs) if theirs == epoch => server.handle_from_nats(rpc, &request.payload).await,
                     (_, theirs) if theirs < epoch => encode::<()>(Err(format!(
                         "the cluster was restored (epoch {epoch}) without this member; run `kubus join` on its host with a new token"
                     ))),
@@ -111,6 +99,11 @@ impl Server {
                 drop(permit);
             });
         }
+    }
+
+    /// Handles a request that has come over NATS.
+    pub async fn handle_from_nats(&self, rpc: &str, payload: &Bytes) -> Bytes {
+        if rpc == heartbeat::RPC { self.heartbeats.respond(payload) } else { self.handle_frame(rpc, payload).await }
     }
 
     /// Handles one frame and returns the response. It is empty if more frames of the message follow.
@@ -128,12 +121,11 @@ impl Server {
 
     async fn handle(&self, rpc: &str, message: Message) -> Bytes {
         match rpc {
-            rpc::VOTE | rpc::PRE_VOTE | early_election::RPC if Instant::now() < self.no_votes_until => encode::<()>(
-                Err("this replica has just restarted and does not vote until the leader lease expires".to_owned()),
-            ),
-            rpc::APPEND => encode(self.early.acknowledging(self.append(message)).await),
+            rpc::VOTE | rpc::PRE_VOTE if Instant::now() < self.no_votes_until => encode::<()>(Err(
+                "this replica has just restarted and does not vote until the leader lease expires".to_owned(),
+            )),
+            rpc::APPEND => encode(self.append(message).await),
             rpc::VOTE => encode(self.vote(message).await),
-            early_election::RPC => encode(message.decode().map(|last| self.early.would_vote(last)).map_err(text)),
             rpc::PRE_VOTE => match self.vote_request(message).await {
                 Ok(request) => encode(self.raft.pre_vote(request).await.map_err(text)),
                 Err(error) => encode::<()>(Err(error)),
@@ -146,7 +138,7 @@ impl Server {
                 Ok(request) => encode(self.raft.handle_transfer_leader(request).await.map_err(text)),
                 Err(error) => encode::<()>(Err(text(error))),
             },
-            SNAPSHOT_STEP => encode(self.early.acknowledging(self.snapshots.step(message)).await),
+            SNAPSHOT_STEP => encode(self.snapshots.step(message).await),
             rpc::READ => {
                 let index = barrier::read_index(&self.raft).await;
                 encode(index.inspect(|index| self.peers.notices.release(*index)).map_err(text))
@@ -157,16 +149,7 @@ impl Server {
                 Err(error) => encode::<()>(Err(text(error))),
             },
             rpc::FORWARD => encode(self.forwarded(message).await),
-            rpc::FREE_SPACE => encode(self.reporter.readiness.store_problem().map_or(Ok(()), Err)),
-            readiness::RPC => encode(Ok(self.reporter.readiness.leader_if_ready().is_some())),
-            starved_leader::RPC => encode(Ok(starved_leader::can_take_over(&self.reporter.readiness).await)),
-            lossy_leader::RPC => match message.decode() {
-                Ok(leader) => {
-                    encode(Ok(lossy_leader::can_take_over(leader, &self.peers, &self.reporter.readiness).await))
-                }
-                Err(error) => encode::<()>(Err(text(error))),
-            },
-            rpc::PRESSURE => encode(Ok(self.budget.measure())),
+            rpc::READY => encode(Ok(self.reporter.readiness.leader_if_ready().is_some())),
             rpc::CLOCK => encode(Ok(kubus_proto::clock::now().as_millisecond())),
             // Every release shows a member that refuses as unhealthy.
             rpc::HEALTH if self.reporter.readiness.is_hung() => encode::<()>(Err("its disk hangs".to_owned())),
@@ -180,7 +163,7 @@ impl Server {
 
     async fn forwarded(&self, message: Message) -> Result<Bytes, String> {
         let (identity, request): (String, Bytes) = message.decode().map_err(text)?;
-        let response = self.direct.get().and_then(|direct| direct.forwarded.get()?(&identity, request));
+        let response = self.heartbeats.direct.as_ref().and_then(|direct| direct.forwarded.get()?(&identity, request));
         Ok(response.ok_or("it accepts no writes")?.await)
     }
 
@@ -194,13 +177,7 @@ impl Server {
     }
 
     async fn vote(&self, message: Message) -> Result<VoteResponse<super::TypeConfig>, String> {
-        let mut request = self.vote_request(message).await?;
-        let own = self.own_vote();
-        let waived = self.early.waive_lease();
-        if waived.is_some() {
-            // The only effect of this field is that openraft ignores the lease of that leader.
-            request.leadership_transfer_from = Some(own);
-        }
+        let request = self.vote_request(message).await?;
         self.raft.vote(request).await.map_err(text)
     }
 

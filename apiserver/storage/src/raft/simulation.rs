@@ -65,7 +65,19 @@ impl SimulatedReplica {
             max_in_snapshot_log_to_keep: kept_entries,
             ..config::config().map_err(text)?
         };
-        let components = Components { id, config, disk, keyring, log, state_machine, inbox, leading, transport, clock };
+        let components = Components {
+            id,
+            config,
+            disk,
+            keyring,
+            log,
+            state_machine,
+            inbox,
+            leading,
+            nats: transport,
+            direct: None,
+            clock,
+        };
         let (replica, server) = components.assemble().await?;
         Ok(Self { replica: Arc::new(replica), server })
     }
@@ -77,7 +89,7 @@ impl SimulatedReplica {
 
     /// Handles one frame of an RPC from another member and returns the response.
     pub async fn handle_frame(&self, rpc: &str, frame: &Bytes) -> Bytes {
-        self.server.handle_frame(rpc, frame).await
+        self.server.handle_from_nats(rpc, frame).await
     }
 
     /// Writes the initial membership if this replica is new and has the lowest id in `members`.

@@ -1,14 +1,14 @@
 //! Starts a replica: `open` provides its store, and `assemble` starts its tasks.
 
 use super::assemble::Components;
-use super::direct::{Direct, DirectFirst};
+use super::direct::Direct;
 use super::epoch::InEpoch;
 use super::log::Log;
 use super::network::Peers;
 use super::open::{self, Damage, Opened};
 use super::state_machine::{StateMachine, decode_applied};
 use super::types::Raft;
-use super::{BackupError, Replica, Transport, config, health, lossy_leader, server, spawn, starved_leader};
+use super::{BackupError, Replica, config, health, server, spawn};
 use crate::encryption::{Keyring, UnsealError};
 use crate::publish;
 use crate::store::disk::DiskError;
@@ -164,27 +164,32 @@ async fn open_and_assemble(
     let state_machine = state_machine.map_err(|error| refuse(error.into()))?.with_watermark(watermark.clone());
     let config = config::config().map_err(|error| StartError::Raft(error.to_string()))?;
     let over_nats = Arc::new(InEpoch { nats: nats.clone(), epoch: safeguards.epoch });
-    let transport: Arc<dyn Transport> = match direct.clone() {
-        Some(direct) => Arc::new(DirectFirst { direct, nats: over_nats.clone() }),
-        None => over_nats.clone(),
-    };
     // A restored VM snapshot rolls the watermark back too, but the leader remembers. If no leader responds now,
     // `rollback.rs` takes over.
     let (last_applied, membership) = decode_applied(&applied.raft).map_err(|error| refuse(error.into()))?;
     let known = membership.membership().voter_ids().chain(options.members.iter().copied());
     let others: Vec<u64> = known.filter(|other| *other != id).collect();
-    if health::acknowledged_by(id, &Peers::new(transport.clone(), disk.clone(), keyring.clone()), &others).await
+    if health::acknowledged_by(id, &Peers::new(id, over_nats.clone(), disk.clone(), keyring.clone()), &others).await
         > log.last().max(last_applied)
     {
         return Err(refuse_rolled_back(&options));
     }
     // Subscribe before Raft starts, so that no message from a peer is missed.
     let requests = server::subscribe(&nats, id).await?;
-    let components = Components { id, config, disk, keyring, log, state_machine, inbox, leading, transport, clock };
+    let components = Components {
+        id,
+        config,
+        disk,
+        keyring,
+        log,
+        state_machine,
+        inbox,
+        leading,
+        nats: over_nats,
+        direct: direct.clone(),
+        clock,
+    };
     let (mut replica, server) = components.assemble().await.map_err(StartError::Raft)?;
-    if let Some(direct) = &direct {
-        _ = server.direct.set(direct.clone());
-    }
     replica.tasks.push(spawn(stop_if_rolled_back(server.clone(), replica.raft.clone(), options.clone())));
     replica.tasks.push(spawn(server.clone().run(nats, requests, safeguards.epoch)));
     if let Some(direct) = direct {
@@ -192,13 +197,8 @@ async fn open_and_assemble(
             let server = server.clone();
             Box::pin(async move { server.handle_frame(&rpc, &frame).await })
         }))));
-        replica.tasks.push(spawn(direct.connect(id, replica.raft.clone(), over_nats)));
-        let leadership = replica.leadership.clone();
-        replica.tasks.push(spawn(lossy_leader::run(id, replica.raft.clone(), replica.peers.clone(), leadership)));
     }
     replica.tasks.push(spawn(watermark.keep_synced()));
-    let leadership = replica.leadership.clone();
-    replica.tasks.push(spawn(starved_leader::run(id, replica.raft.clone(), replica.peers.clone(), leadership)));
     (replica.stop, replica.thread) = (stop, Mutex::new(Some(thread)));
     warn_if_members_differ(&replica, &options);
     replica.bootstrap(&options.members).await.map_err(StartError::Raft)?;

@@ -18,15 +18,13 @@ pub mod rpc {
     pub const TRANSFER: &str = "transfer";
     /// ReadIndex: a follower asks the leader which index it must apply before it serves a read.
     pub const READ: &str = "read";
-    /// A leader with a full disk asks whether another member has free space.
-    pub const FREE_SPACE: &str = "room";
+    /// Asks whether a member can serve. Only release 0.5.0 does, and its upgrade waits for the response.
+    pub(crate) const READY: &str = "ready";
     /// Asks for a member's progress and state digest.
     pub const HEALTH: &str = "health";
     /// Asks for a member's wall clock.
     pub(crate) const CLOCK: &str = "clock";
-    /// Asks how full a member's disk is.
-    pub(crate) const PRESSURE: &str = "pressure";
-    /// Tests a route. Any response will do, so no member needs to know it.
+    /// Tests a connection. Any response will do, so no member needs to know it.
     pub(crate) const PING: &str = "ping";
     /// Asks a member to pass a request on.
     pub(crate) const RELAY: &str = "relay";

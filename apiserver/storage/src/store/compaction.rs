@@ -6,10 +6,11 @@
 mod backlog;
 
 use super::disk::{Batch, Disk, DiskError, Row, Rows};
-use super::headroom::{Pressure, Room};
+use super::headroom::Room;
 use super::{OpenError, SledDisk, StoreDirs, Switch};
 use arc_swap::ArcSwap;
 use backlog::Backlog;
+use kubus_liveness::Pressure;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};

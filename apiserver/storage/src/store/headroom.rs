@@ -4,8 +4,8 @@
 //! Unlike a ballast file, they need not be released first, which would hand them to whatever is filling the disk.
 
 use super::space::Space;
+use kubus_liveness::Pressure;
 use nix::fcntl::{FallocateFlags, fallocate};
-use serde::{Deserialize, Serialize};
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -25,20 +25,6 @@ const OPEN_SHARE: u64 = 100;
 const AMPLE_BYTES: u64 = 1 << 30;
 /// The unit of `st_blocks`, in bytes.
 const BLOCK_BYTES: u64 = 512;
-
-/// How short of space a store is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Pressure {
-    /// It has its headroom, and the disk its reserve.
-    #[default]
-    None,
-    /// The objects may grow only into space that deletions have freed.
-    Full,
-    /// Half of the headroom is used, and the objects may not grow.
-    High,
-    /// What is left is for Raft's own writes.
-    Critical,
-}
 
 /// The space of a store, in bytes.
 #[derive(Clone, Copy, Debug)]

@@ -30,7 +30,6 @@ mod tests;
 pub use compaction::{CHECK_INTERVAL, CompactingDisk, SLACK_BYTES, is_bloated};
 pub use directories::StoreDirs;
 pub(crate) use directories::Switch;
-pub(crate) use headroom::Pressure;
 #[cfg(test)]
 pub(crate) use headroom::Room;
 pub use local::Local;
@@ -42,6 +41,7 @@ use crate::history::{Author, Reader};
 use crate::state::{Outcome, State, Transaction};
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use kubus_liveness::Table;
 use kubus_proto::request::FencingToken;
 use kubus_proto::server_status::{Health, Member, ServerStatus};
 use std::sync::Arc;
@@ -148,6 +148,11 @@ pub trait Consensus: Send + Sync + 'static {
             lag: Some(0),
         };
         Box::pin(std::future::ready(vec![own]))
+    }
+
+    /// This member's liveness table. The default suits a store with one replica.
+    fn liveness_table(&self) -> Arc<Table> {
+        Arc::default()
     }
 
     /// The id and wall clock of each member that responds. The default suits a store with one replica.

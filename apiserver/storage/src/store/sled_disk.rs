@@ -3,10 +3,11 @@
 use super::copy_pace::CopyPace;
 use super::disk::{Batch, Disk, DiskError, Row, Rows};
 use super::eviction::Eviction;
-use super::headroom::{self, Pressure, Room};
+use super::headroom::{self, Room};
 use super::journal::{self, JOURNAL_FILE};
 use super::parts::{self, Head, PAGE_ROWS, PART_BYTES, Plan, part_key};
 use super::space::Space;
+use kubus_liveness::Pressure;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

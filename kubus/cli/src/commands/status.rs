@@ -13,6 +13,7 @@ use kubus_api::problems::{PROBLEMS_PATH, ProblemList};
 use kubus_backup::Coverage;
 use kubus_client::Unless;
 use kubus_host::{Home, HostCommand, Overview, is_run_by_root};
+use kubus_liveness::{LIVENESS_PATH, Table};
 use kubus_proto::Reason;
 use kubus_proto::join::MEMBERS_PATH;
 use std::time::Instant;
@@ -59,6 +60,10 @@ async fn check(problems: &mut Vec<String>, context: &Context) -> Result<()> {
     let nodes = context.api::<Node>("").cast::<serde_json::Value>().last_known().list().await?;
     let overview = Overview::new(members, hosts.unwrap_or_default(), nodes);
     overview.lines().iter().for_each(|line| context.console.line(line));
+    // The table adds no problem, so a user who may not read it gets the same result.
+    if let Ok(table) = context.get_typed::<Table>(LIVENESS_PATH, Query::new()).await {
+        table.lines().iter().for_each(|line| context.console.line(line));
+    }
     problems.extend(overview.problems());
     // Without a leader, each further read would wait for its deadline.
     if !overview.members.iter().any(|member| member.is_leader) {

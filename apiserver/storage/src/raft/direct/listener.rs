@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// How long an introduction admits a key.
 const INTRODUCTION_LIFETIME: Duration = Duration::from_secs(4);
-/// A member's checks of readiness keep its connection busy, so an idle one has lost its other end.
+/// A member's pings keep its connection busy, so an idle one has lost its other end.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of connections, including unfinished handshakes. Further ones are closed.
 const CONNECTION_LIMIT: usize = 64;

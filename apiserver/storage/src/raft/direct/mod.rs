@@ -1,6 +1,6 @@
 //! Direct connections between API servers, for Raft RPCs and for writes on their way to the leader.
 //!
-//! A member keeps introducing itself to each other member over NATS. The two exchange their TLS keys that way, and a
+//! With each heartbeat, a member introduces itself to another over NATS. The two exchange their TLS keys that way, and a
 //! connection is used only while the introductions succeed. This has two effects:
 //!
 //! - A certificate of the cluster's CA, which users have too, is not enough. Revoking a member's NATS key or starting a
@@ -20,33 +20,28 @@ mod tls;
 pub use tls::PeerIdentity;
 
 use super::network::response_of;
-use super::types::Raft;
 use super::wire::{self, rpc};
-use super::{CallError, Replica, Transport, early_election, lossy_leader};
+use super::{CallError, Replica, Transport};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_os::panics;
 use link::Link;
 use listener::Listener;
 use openraft::async_runtime::WatchReceiver;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
-use tokio_util::task::AbortOnDropHandle;
+use tokio::sync::watch;
 
-/// The introduction. The request is the caller's key id, and the response an [`Endpoint`].
-pub(super) const INTRODUCE: &str = "introduce";
 /// How long a forwarded request is awaited. Its client retries sooner, and the leader joins the attempts.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(15);
 /// Only a member that is connected to NATS may win an election.
-const NATS_ONLY: [&str; 3] = [rpc::VOTE, rpc::PRE_VOTE, early_election::RPC];
+const NATS_ONLY: [&str; 2] = [rpc::VOTE, rpc::PRE_VOTE];
 /// Timeout for opening a connection, with its TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A member's address and key id.
-type Endpoint = (SocketAddr, String);
+pub(super) type Endpoint = (SocketAddr, String);
 /// Handles an encoded API request of an identity. `None` declines it.
 pub type ForwardHandler = Box<dyn Fn(&str, Bytes) -> Option<BoxFuture<'static, Bytes>> + Send + Sync>;
 
@@ -55,7 +50,6 @@ pub struct Direct {
     pub(super) listener: Arc<Listener>,
     /// The outgoing connections, by member.
     links: Mutex<BTreeMap<u64, Arc<Link>>>,
-    is_leader: AtomicBool,
     pub(super) forwarded: OnceLock<ForwardHandler>,
 }
 
@@ -76,12 +70,7 @@ impl Direct {
         identity: PeerIdentity,
     ) -> std::io::Result<Arc<Self>> {
         let listener = Arc::new(Listener::bind(address, advertised, identity).await?);
-        Ok(Arc::new(Self {
-            listener,
-            links: Mutex::default(),
-            is_leader: AtomicBool::new(false),
-            forwarded: OnceLock::new(),
-        }))
+        Ok(Arc::new(Self { listener, links: Mutex::default(), forwarded: OnceLock::new() }))
     }
 
     /// Sets the handler of the requests that other members forward.
@@ -117,24 +106,14 @@ impl Direct {
         lock(&self.links).get(&target).filter(|link| link.is_usable()).cloned()
     }
 
-    /// Keeps a connection to every other member until the replica stops.
-    pub(super) async fn connect(self: Arc<Self>, own: u64, raft: Raft, nats: Arc<dyn Transport>) {
-        let (mut metrics, mut tasks) = (raft.server_metrics(), BTreeMap::new());
-        loop {
-            let seen = metrics.borrow_watched().clone();
-            let members = &seen.membership_config;
-            self.is_leader.store(seen.state.is_leader(), Ordering::Relaxed);
-            tasks.retain(|id, _| members.membership().get_node(id).is_some());
-            for (&id, _) in members.nodes().filter(|(id, _)| **id != own) {
-                let maintain = || panics::fatal(link::maintain(self.clone(), id, nats.clone()));
-                tasks.entry(id).or_insert_with(|| AbortOnDropHandle::new(tokio::spawn(maintain())));
-            }
-            // A follower's metrics change with every message of the leader.
-            let changed = metrics.wait_until(|now| now.state != seen.state || now.membership_config != *members);
-            if changed.await.is_err() {
-                return;
-            }
-        }
+    /// What this member introduces itself with.
+    pub(super) fn key_id(&self) -> String {
+        self.listener.identity.key_id.clone()
+    }
+
+    /// Keeps a connection to `member`. `introduced` changes with each heartbeat, to the endpoint in its response.
+    pub(super) async fn stay_connected(&self, member: u64, introduced: watch::Receiver<Option<Endpoint>>) {
+        link::maintain(self, member, introduced).await;
     }
 }
 
@@ -152,19 +131,7 @@ impl Transport for DirectFirst {
         frame: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, CallError>> {
-        if rpc == lossy_leader::PING {
-            // A stalled connection is tested too.
-            let link = lock(&self.direct.links).get(&target).cloned();
-            let call = tokio::time::timeout(timeout, async move { link?.call(lossy_leader::PING, &frame).await });
-            return call.map(move |response| response.ok().flatten().ok_or(CallError::Timeout(target))).boxed();
-        }
         let Some(link) = self.direct.link(target).filter(|_| !NATS_ONLY.contains(&rpc)) else {
-            // NATS may still deliver one way, and heartbeats without responses would only delay the next election.
-            if [rpc::APPEND, rpc::RELAY].contains(&rpc)
-                && lock(&self.direct.links).get(&target).is_some_and(|link| link.is_nats_silent())
-            {
-                return tokio::time::sleep(timeout).map(move |()| Err(CallError::Timeout(target))).boxed();
-            }
             return self.nats.ask(target, rpc, frame, timeout);
         };
         let (nats, rpc) = (self.nats.clone(), rpc.to_owned());

@@ -1,10 +1,13 @@
 //! Two members on loopback, with a stand-in for NATS.
 
 use super::*;
+use crate::raft::liveness::Liveness;
+use crate::raft::liveness::heartbeat::{self, Heartbeats};
 use futures::StreamExt;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -55,7 +58,7 @@ impl Transport for Nats {
         let endpoint = || Ok::<_, String>(self.to.listener.introduce(&frame));
         std::future::ready(match rpc {
             _ if !self.is_up.load(Ordering::Relaxed) => Err(CallError::Absent(target)),
-            INTRODUCE => Ok(rmp_serde::to_vec(&endpoint()).expect("encodes").into()),
+            heartbeat::RPC => Ok(rmp_serde::to_vec(&endpoint()).expect("encodes").into()),
             _ => Ok("nats".into()),
         })
         .boxed()
@@ -75,7 +78,8 @@ async fn rpcs_go_directly_only_while_the_connection_and_nats_both_work() {
     let ca = Ca::new();
     let ((direct, _own), (other, serving)) = (ca.member("a").await, ca.member("b").await);
     let nats = Arc::new(Nats { to: other, is_up: AtomicBool::new(true) });
-    tokio::spawn(link::maintain(direct.clone(), 2, nats.clone()));
+    let liveness = Arc::<Liveness>::default();
+    tokio::spawn(Heartbeats { id: 1, liveness, nats: nats.clone(), direct: Some(direct.clone()) }.follow(2));
     let transport = DirectFirst { direct, nats: nats.clone() };
     let ask = |rpc| transport.ask(2, rpc, Bytes::new(), DEADLINE);
     let becomes = async |expected: Result<&'static str, CallError>| {

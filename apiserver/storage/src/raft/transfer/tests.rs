@@ -130,7 +130,7 @@ async fn snapshots_install_once_despite_lost_responses_and_share_unchanged_objec
     for index in 1..=3 {
         let nats = connect(&cluster.nats).await;
         let faulty = Arc::new(Faulty { nats, requests: AtomicUsize::new(0) });
-        let peers = Peers::new(faulty, Arc::new(MemoryDisk::default()), cluster.keyring.clone());
+        let peers = Peers::new(0, faulty, Arc::new(MemoryDisk::default()), cluster.keyring.clone());
         // An earlier leader left in the middle of a transfer.
         for (index, step) in (0..).zip([Step::Begin, Step::Piece(abandoned_piece())]) {
             call(&peers, 2, Request { transfer: 7, index, step }).await.map(drop).expect("a step");

@@ -44,7 +44,7 @@ impl Hosts {
             let client = Client::new(&nats, id, id);
             let member = cluster.start_on(id, Arc::default(), RaftTransport::new(client.clone()), &ids).await?;
             let bus = connect(client.clone(), &format!("apiserver-{id}")).await;
-            tokio::spawn(monitor_routes(bus.clone(), client.clone()));
+            tokio::spawn(monitor_routes(bus.clone(), client.clone(), member.replica.liveness()));
             tokio::spawn(witness(bus));
             tokio::spawn(serve_raft(client.clone(), member.simulated.clone()));
             tokio::spawn(serve_api(client, member));
