@@ -5,16 +5,15 @@
 //! responds with the right ones, and the successor's kernel, which does not know the connection, resets it. CTDB does the same.
 
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, bind, sendto, socket};
-use serde_json::Value;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The Lease's annotation with the addresses and ports, separated by spaces.
-const ANNOTATION: &str = "kubus.io/clients";
-/// The most clients in the Lease, which is written every few seconds. Others wait for their own keepalive.
+/// How often the clients are listed. It takes a scan of the kernel's table, and each change a write of the Lease.
+const INTERVAL: Duration = Duration::from_secs(2);
+/// The most clients in the Lease. Others wait for their own keepalive.
 const CLIENT_LIMIT: usize = 512;
 /// A state in `/proc/net/tcp`.
 const ESTABLISHED: &str = "01";
@@ -29,26 +28,26 @@ pub struct Clients {
 
 impl Clients {
     /// Keeps the list of this host's clients current. It never returns.
-    pub async fn follow(&self, address: SocketAddrV4, interval: Duration) -> ! {
+    pub async fn follow(&self, address: SocketAddrV4) -> ! {
         loop {
             // A gateway may listen on IPv6 for both families.
             let read =
                 || ["/proc/net/tcp", "/proc/net/tcp6"].map(std::fs::read_to_string).into_iter().flatten().collect();
             let table: String = tokio::task::spawn_blocking(read).await.unwrap_or_default();
             self.own.send_replace(connected_to(&table, address));
-            tokio::time::sleep(interval).await;
+            tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    /// Lists this host's clients in the metadata of the Lease.
-    pub fn record(&self, metadata: &mut Value) {
-        let clients: Vec<String> = self.own.borrow().iter().map(ToString::to_string).collect();
-        metadata["annotations"][ANNOTATION] = clients.join(" ").into();
+    /// This host's clients, as the Lease lists them.
+    pub fn list(&self) -> String {
+        let mut clients: Vec<String> = self.own.borrow().iter().map(ToString::to_string).collect();
+        clients.sort_unstable();
+        clients.join(" ")
     }
 
-    /// Takes over the clients in a Lease that this host has just acquired.
-    pub fn inherit(&self, lease: &Value) {
-        let listed = lease["metadata"]["annotations"][ANNOTATION].as_str().unwrap_or_default();
+    /// Takes over the clients in a Lease that this host acquires.
+    pub fn inherit(&self, listed: &str) {
         let clients = listed.split(' ').filter_map(|client| client.parse().ok()).take(CLIENT_LIMIT);
         self.inherited.send_replace(clients.collect());
     }
@@ -105,7 +104,6 @@ fn acknowledgement(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use std::net::{SocketAddr, TcpListener, TcpStream};
 
     #[tokio::test]
@@ -117,12 +115,10 @@ mod tests {
         let (holder, successor) = (Clients::default(), Clients::default());
         let mut listed = holder.own.subscribe();
         tokio::select! {
-            _ = holder.follow(address, Duration::from_secs(1)) => {}
+            _ = holder.follow(address) => {}
             _ = listed.changed() => {}
         }
-        let mut lease = json!({"metadata": {}});
-        holder.record(&mut lease["metadata"]);
-        successor.inherit(&lease);
+        successor.inherit(&holder.list());
         let inherited: Vec<SocketAddr> = successor.inherited.borrow().iter().map(|client| (*client).into()).collect();
         assert_eq!(inherited, [client.local_addr()?]);
         Ok(())

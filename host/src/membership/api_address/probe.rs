@@ -1,9 +1,9 @@
 //! Asks the subnet whether another machine has the API's address. <https://www.rfc-editor.org/rfc/rfc5227#section-2.1>
 
-use super::decision::HOLD_LIMIT;
 use super::interface;
 use crate::config::spec::ClusterSpec;
 use anyhow::{Context, bail};
+use kubus_liveness::address::HOLD_LIMIT;
 use kubus_os::arp::{Interface, Mac, Packet, format_mac};
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, LinkAddr, SockFlag, SockProtocol, SockType, recvfrom, socket};
