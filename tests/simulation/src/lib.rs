@@ -2,7 +2,7 @@
 //! simulated network, and every random choice follows from a seed.
 //!
 //! `replication` and `fencing` test the replicated store alone; `control_plane` adds API servers, schedulers, controller
-//! managers and nodes. Its `link_faults` run on `nats`, a model of the NATS cluster.
+//! managers and nodes. Its `link_faults` run on `nats`, a model of the NATS cluster. `liveness` tests failure detection.
 //!
 //! `KUBUS_SEEDS=5000` runs more seeds, `KUBUS_SEED=17` replays one, and `KUBUS_LOG=info` prints its logs.
 
@@ -15,6 +15,7 @@ mod disk;
 mod faults;
 mod fencing;
 mod history;
+mod liveness;
 mod nats;
 mod network;
 mod replication;
@@ -37,12 +38,17 @@ struct Report {
     trace: u64,
 }
 
-/// Runs `work` on one thread with a virtual clock and seeded randomness.
-fn simulate<T>(seed: u64, work: impl Future<Output = T>) -> T {
+/// A runtime for one thread, with a virtual clock.
+fn paused_runtime(seed: u64) -> tokio::runtime::Runtime {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     #[cfg(tokio_unstable)]
     runtime.rng_seed(tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()));
-    runtime.enable_time().start_paused(true).build().expect("a runtime").block_on(async {
+    runtime.enable_time().start_paused(true).build().expect("a runtime")
+}
+
+/// Runs `work` on one thread with a virtual clock and seeded randomness.
+fn simulate<T>(seed: u64, work: impl Future<Output = T>) -> T {
+    paused_runtime(seed).block_on(async {
         runtime::seed(seed);
         work.await
     })
@@ -63,7 +69,7 @@ struct Elapsed;
 
 impl tracing_subscriber::fmt::time::FormatTime for Elapsed {
     fn format_time(&self, w: &mut tracing_subscriber::fmt::format::Writer<'_>) -> std::fmt::Result {
-        write!(w, "{:9.3}", runtime::elapsed().as_secs_f64())
+        write!(w, "{:9.3}", runtime::elapsed().max(liveness::elapsed()).as_secs_f64())
     }
 }
 
