@@ -23,8 +23,9 @@ const BOOKMARK_INTERVAL: Duration = Duration::from_secs(1);
 /// Every node receives them, so the interval is that much longer for each this many nodes, up to [`INTERVALS_LIMIT`].
 const NODES_PER_INTERVAL: usize = 1_000;
 const INTERVALS_LIMIT: usize = 5;
-/// Interval between bookmarks of an unchanged state, each of which wakes every component.
-const IDLE_BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
+/// After this many intervals without a change, bookmarks come only once in that time, since each wakes every component.
+/// Lease renewals are more frequent, so clients of a cluster with standbys get every bookmark.
+const IDLE_INTERVALS: u32 = 5;
 /// Number of bookmarks sent for a scope after its last change, at 1, 2, 4 … seconds.
 const SCOPE_BOOKMARKS: u32 = 6;
 /// Interval between checks for due scope bookmarks.
@@ -189,7 +190,8 @@ impl Publisher {
         let mut bookmarks = tokio::time::interval(BOOKMARK_INTERVAL);
         let mut scope_bookmarks = tokio::time::interval(SCOPE_INTERVAL);
         scope_bookmarks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut bookmarked: Option<(u64, Instant)> = None;
+        // The revision at the last tick, and for how many ticks it has been the same.
+        let mut bookmarked: Option<(u64, u32)> = None;
         loop {
             tokio::select! {
                 // Rare events come first, so that a stream of changes cannot starve them.
@@ -212,8 +214,9 @@ impl Publisher {
                 }
                 _ = bookmarks.tick() => {
                     let revision = self.shown.state.load().revision();
-                    if bookmarked.is_none_or(|(last, at)| last != revision || at.elapsed() >= IDLE_BOOKMARK_INTERVAL) {
-                        bookmarked = Some((revision, Instant::now()));
+                    let unchanged = bookmarked.filter(|(last, _)| *last == revision).map_or(0, |(_, ticks)| ticks + 1);
+                    bookmarked = Some((revision, unchanged));
+                    if unchanged < IDLE_INTERVALS || unchanged.is_multiple_of(IDLE_INTERVALS) {
                         self.bookmark(&mut inbox, &mut scopes).await;
                     }
                     bookmarks.reset_after(bookmark_interval(self.shown.state.load().view("/nodes").len()));

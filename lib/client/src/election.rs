@@ -21,11 +21,11 @@ use tokio::time::Instant;
 pub use role::{Role, elected, standing_by};
 
 /// The default lease duration in milliseconds. This default grows while renewals are slow.
-pub const LEASE_MS: u64 = 4_000;
+pub const LEASE_MS: u64 = 5_000;
 /// The cause reason of a write that was rejected because its sender lost the Lease.
 pub const LEASE_LOST: &str = "LeaseLost";
-/// The default renewal interval in milliseconds.
-pub const RENEW_MS: u64 = 1_000;
+/// The default renewal interval in milliseconds. Renewals are most of an idle cluster's disk writes.
+pub const RENEW_MS: u64 = 1_500;
 /// The shortest lease of a sole replica. It ends within the default node grace period, so that a controller manager does
 /// not take its own outage for one of the nodes.
 const SOLE_LEASE: Duration = Duration::from_secs(10);

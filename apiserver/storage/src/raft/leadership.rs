@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Interval between quorum checks.
+/// Interval between checks while the leadership changes hands.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The oldest quorum acknowledgement with which a leader keeps its subscriptions and tasks. Its age reaches two round
 /// trips, since it dates from the request. Reads and writes do not rely on this: openraft checks the lease for each.
@@ -50,7 +50,7 @@ impl Leadership {
         let metrics = raft.metrics();
         let mut had_timers = None;
         loop {
-            let (applying, needs_timers) = {
+            let (applying, needs_timers, pause) = {
                 let metrics = metrics.borrow_watched();
                 let position = *position.borrow_and_update();
                 let leads = leads(&metrics, position);
@@ -61,8 +61,16 @@ impl Leadership {
                     tracing::info!(id = metrics.id, term = metrics.current_term, leads, "leadership changed");
                 }
                 // Unlike `metrics`, this is current when it wakes the task.
-                let has_peers = servers.borrow_watched().membership_config.nodes().any(|(id, _)| *id != metrics.id);
-                (metrics.state == ServerState::Leader && !leads, has_peers || !leads)
+                let server = servers.borrow_watched();
+                let has_peers = server.membership_config.nodes().any(|(id, _)| *id != metrics.id);
+                let applying = metrics.state == ServerState::Leader && !leads;
+                let is_settled = !applying && server.state == metrics.state && server.vote == metrics.vote;
+                let pause = match (is_settled, leads) {
+                    (false, _) => Some(INTERVAL),
+                    (true, true) if has_peers => Some(QUORUM_AGE.saturating_sub(quorum_age(&metrics))),
+                    (true, _) => None,
+                };
+                (applying, has_peers || !leads, pause)
             };
             // An only member needs no heartbeats. Each call wakes openraft.
             if had_timers.replace(needs_timers) != Some(needs_timers) {
@@ -71,7 +79,7 @@ impl Leadership {
             tokio::select! {
                 biased;
                 changed = servers.changed() => if changed.is_err() { return },
-                _ = tokio::time::sleep(INTERVAL), if needs_timers => {}
+                _ = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
                 // Only a leader that has yet to apply its first entry needs to wake for every applied entry.
                 changed = position.changed(), if applying => if changed.is_err() { return },
             }

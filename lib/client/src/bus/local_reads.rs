@@ -1,4 +1,4 @@
-//! Sends a gateway's reads to the API server on its own NATS server. The queue group would send most of them across a
+//! Sends the reads of a control plane's components to the API server on its own NATS server. The queue group would send most of them across a
 //! route and back.
 
 use super::dial::Connection;
@@ -32,7 +32,9 @@ impl Connection {
     /// The subject for the first attempt at a read, if this connection should try its local API server.
     pub(super) fn local_read_subject(&self) -> Option<Subject> {
         // Other clients share their first NATS server, so their reads would all reach one API server.
-        let nats = self.nats.as_ref().filter(|_| self.identity.starts_with("gateway"))?;
+        let is_on_control_plane =
+            ["gateway", "controllers", "scheduler"].iter().any(|role| self.identity.starts_with(role));
+        let nats = self.nats.as_ref().filter(|_| is_on_control_plane)?;
         if self.local_reads.is_paused() {
             return None;
         }

@@ -58,7 +58,7 @@ impl Observed {
     }
 }
 
-/// How long after its lease has ended a throttled holder leaves it to the standbys. They read it about once a second.
+/// How long after its lease has ended a throttled holder leaves it to the standbys. They read it more often than that.
 const HEAD_START: Duration = Duration::from_secs(2);
 
 /// Keeps a holder that is throttled from locking out standbys that are not. It does not lengthen its lease, and lets them go

@@ -9,7 +9,7 @@ const BOOKMARK_GAP: Duration = Duration::from_millis(1_250);
 /// The probe interval of a connection without watches. Its requests reveal a fault sooner.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// The ping interval of an API server, which needs NATS for elections.
-const APISERVER_INTERVAL: Duration = Duration::from_millis(250);
+const APISERVER_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest interval on one machine, which has no links to fail, and for the pings of a node.
 const SLOW_INTERVAL: Duration = Duration::from_millis(1_500);
 
