@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 const COLLECTION: &str = "/api/v1/namespaces/default/configmaps";
+const NAME: &str = "counter";
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Concurrent writes. With only one, a lost request would hide when writes resume.
 const MAX_WRITES: usize = 12;
@@ -34,10 +35,8 @@ pub(super) struct ApiClients {
 
 impl ApiClients {
     pub async fn start(site: &Site, scope: &Scope) -> anyhow::Result<Self> {
-        for value in 0..MAX_WRITES as u64 {
-            send(&site.bus, Method::Post, COLLECTION, &json!({"metadata": {"name": counter(value)}})).await?;
-        }
-        let created = revision(&site.get(COLLECTION).await?)?;
+        send(&site.bus, Method::Post, COLLECTION, &json!({"metadata": {"name": NAME}})).await?;
+        let created = revision(&site.get(&format!("{COLLECTION}/{NAME}")).await?)?;
         let mut tasks = JoinSet::new();
         let writes = Log::default();
         tasks.spawn(keep_writing(site.gateway(site.api_address), writes.clone()));
@@ -90,12 +89,6 @@ fn revision(object: &Value) -> anyhow::Result<u64> {
     Ok(object["metadata"]["resourceVersion"].as_str().context("the response is an error")?.parse()?)
 }
 
-/// The ConfigMap that gets `value`. Writes of one object take a commit each, so on slow disks they would time out behind
-/// each other while the cluster accepts writes.
-fn counter(value: u64) -> String {
-    format!("counter-{}", value % MAX_WRITES as u64)
-}
-
 async fn keep_writing(https: Https, log: Log) {
     let mut writes = JoinSet::new();
     let mut idle = None;
@@ -119,8 +112,7 @@ async fn write(https: Https, idle: Option<Connection>, value: u64, log: Log) -> 
     };
     let patch = json!({"data": {"value": value.to_string()}}).to_string();
     let headers = ["content-type: application/merge-patch+json"];
-    let path = format!("{COLLECTION}/{}", counter(value));
-    let response = connection.send(request("PATCH", &path, &headers, patch)).await?;
+    let response = connection.send(request("PATCH", &format!("{COLLECTION}/{NAME}"), &headers, patch)).await?;
     let written = revision(&serde_json::from_slice(&response.collect().await?.to_bytes())?)?;
     lock(&log).push((Instant::now(), written));
     Ok(connection)
