@@ -1,5 +1,7 @@
-//! HTTPS clients outside the cluster: a writer at the API address, and a watcher at each gateway. The watchers also
-//! receive the writes of the NATS clients, so their gaps do not depend on the API address.
+//! HTTPS clients outside the cluster: a writer and a watcher at the API address, and a watcher at each gateway. The
+//! watchers also receive the writes of the NATS clients, so their gaps do not depend on the writer.
+//!
+//! A watcher is idle: it uses HTTP/1.1 without TCP keepalive, and sends nothing after its request.
 
 use super::scope::Scope;
 use super::site::{POLL_INTERVAL, Site};
@@ -9,6 +11,7 @@ use anyhow::{Context, ensure};
 use http_body_util::BodyExt;
 use kubus_proto::request::Method;
 use serde_json::{Value, json};
+use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -26,10 +29,26 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) type Revisions = Vec<(Instant, u64)>;
 type Log = Arc<Mutex<Revisions>>;
 
+/// Where a watcher connects first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Watcher {
+    ApiAddress,
+    Host(usize),
+}
+
+impl fmt::Display for Watcher {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ApiAddress => write!(formatter, "the watch at the API address"),
+            Self::Host(host) => write!(formatter, "the watch from host {}", host + 1),
+        }
+    }
+}
+
 /// The running clients. They stop when this is dropped.
 pub(super) struct ApiClients {
     writes: Log,
-    watches: Vec<(usize, Log)>,
+    watches: Vec<(Watcher, Log)>,
     _tasks: JoinSet<()>,
 }
 
@@ -46,10 +65,14 @@ impl ApiClients {
         let mut gateways: Vec<Https> =
             hosts.iter().map(|host| site.gateway(site.testbed.hosts[*host].address)).collect();
         let mut watches = Vec::new();
-        for host in hosts {
+        let mut start_watcher = |watcher, gateways| {
             let events = Log::default();
-            tasks.spawn(keep_watching(gateways.clone(), created, events.clone()));
-            watches.push((host, events));
+            tasks.spawn(keep_watching(gateways, created, events.clone()));
+            watches.push((watcher, events));
+        };
+        start_watcher(Watcher::ApiAddress, vec![site.gateway(site.api_address)]);
+        for host in hosts {
+            start_watcher(Watcher::Host(host), gateways.clone());
             gateways.rotate_left(1);
         }
         Ok(Self { writes, watches, _tasks: tasks })
@@ -59,9 +82,9 @@ impl ApiClients {
         lock(&self.writes).clone()
     }
 
-    /// The events of each watcher, with the host at which it began.
-    pub fn watches(&self) -> Vec<(usize, Revisions)> {
-        self.watches.iter().map(|(host, events)| (*host, lock(events).clone())).collect()
+    /// The events of each watcher.
+    pub fn watches(&self) -> Vec<(Watcher, Revisions)> {
+        self.watches.iter().map(|(watcher, events)| (*watcher, lock(events).clone())).collect()
     }
 
     /// Whether the writer and all watchers have succeeded since `time`.

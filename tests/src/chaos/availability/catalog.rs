@@ -31,10 +31,12 @@ pub(super) enum Action {
 /// What users may expect. Under every target, healthy pods keep serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target {
-    /// One fault of a control plane or a link.
+    /// One crash, restart or fault of a link.
     OneFault,
     /// The same, but a worker cannot start pods. By the end, a new pod must go elsewhere.
     BrokenWorker,
+    /// A host still responds, but is starved, loses packets, or has a slow or stalled disk.
+    GrayFailure,
     /// A large write occupies slow links.
     SlowLinks,
     /// All control planes have just been interrupted.
@@ -127,11 +129,11 @@ pub const SCENARIOS: &[Scenario] = &[
     row("workers-partitioned", OneFault, &[On(Workers, Partition)]).lasting(20),
     row("network-down-8s", Resumes, &[For(8, All, BriefPartition)]),
     // Bad links.
-    row("leader-loss-5", OneFault, &[On(Leader, Loss(5))]),
-    row("leader-loss-15", OneFault, &[On(Leader, Loss(15))]),
-    row("leader-loss-30", OneFault, &[On(Leader, Loss(30))]),
-    row("workers-loss-15", OneFault, &[On(Workers, Loss(15))]),
-    row("workers-loss-30", OneFault, &[On(Workers, Loss(30))]),
+    row("leader-loss-5", GrayFailure, &[On(Leader, Loss(5))]),
+    row("leader-loss-15", GrayFailure, &[On(Leader, Loss(15))]),
+    row("leader-loss-30", GrayFailure, &[On(Leader, Loss(30))]),
+    row("workers-loss-15", GrayFailure, &[On(Workers, Loss(15))]),
+    row("workers-loss-30", GrayFailure, &[On(Workers, Loss(30))]),
     row("leader-rtt-100", OneFault, &[On(Leader, RoundTrip(100))]),
     row("leader-rtt-150", OneFault, &[On(Leader, RoundTrip(150))]),
     row("leader-rtt-300", OneFault, &[On(Leader, RoundTrip(300))]),
@@ -150,9 +152,9 @@ pub const SCENARIOS: &[Scenario] = &[
     // Processes.
     row("nats-frozen", OneFault, &[On(WorkerServer, Pause(NATS))]),
     row("leader-frozen", OneFault, &[On(Leader, Pause(API_SERVER))]),
-    row("leader-cpu-5", OneFault, &[On(Leader, Cpu(5, Processes::Kubus))]),
-    row("leader-cpu-2", OneFault, &[On(Leader, Cpu(2, Processes::Kubus))]),
-    row("leader-cpu-1", OneFault, &[On(Leader, Cpu(1, Processes::Kubus))]),
+    row("leader-cpu-5", GrayFailure, &[On(Leader, Cpu(5, Processes::Kubus))]),
+    row("leader-cpu-2", GrayFailure, &[On(Leader, Cpu(2, Processes::Kubus))]),
+    row("leader-cpu-1", GrayFailure, &[On(Leader, Cpu(1, Processes::Kubus))]),
     row("all-cpu-5", Progresses, &[On(ControlPlanes, Cpu(5, Processes::Kubus))]),
     row("all-cpu-2", Progresses, &[On(ControlPlanes, Cpu(2, Processes::Kubus))]),
     row("all-paused-15s", Resumes, &[For(15, ControlPlanes, Pause(Processes::Kubus))]),
@@ -169,14 +171,20 @@ pub const SCENARIOS: &[Scenario] = &[
     row("dockerd-frozen", BrokenWorker, &[On(Worker, PauseRuntime("dockerd"))]).lasting(30),
     row("containerd-frozen", BrokenWorker, &[On(Worker, PauseRuntime("containerd"))]).lasting(260),
     // Disks.
-    row("disk-frozen", OneFault, &[On(AddressHolder, FreezeDisk)]),
-    row("leader-iops-2", OneFault, &[On(Leader, Iops(2))]),
+    row("disk-frozen", GrayFailure, &[On(AddressHolder, FreezeDisk)]),
+    row("leader-iops-2", GrayFailure, &[On(Leader, Iops(2))]),
     row("all-iops-5", Progresses, &[On(ControlPlanes, Iops(5))]),
     row("all-disks-frozen-15s", Resumes, &[For(15, ControlPlanes, FreezeDisk)]),
     row("journal-truncated", OneFault, &[On(Leader, Journal(Damage::Truncated))]),
     row("journal-corrupted", OneFault, &[On(Controllers, Journal(Damage::Corrupted))]),
     row("journal-missing", OneFault, &[On(AddressHolder, Journal(Damage::Missing))]),
     // Hosts.
+    row("leader-power-cut", OneFault, &[On(Leader, PowerCut)]),
+    row("address-holder-power-cut", OneFault, &[On(AddressHolder, PowerCut)]),
+    row("worker-power-cut", OneFault, &[On(Worker, PowerCut)]),
+    row("leader-restarted", OneFault, &[On(Leader, Restart)]),
+    row("address-holder-restarted", OneFault, &[On(AddressHolder, Restart)]),
+    row("worker-restarted", OneFault, &[On(Worker, Restart)]),
     row("all-rebooted", Progresses, &[For(1, All, PowerOff)]),
     row("worker-address-changed", OneFault, &[On(Worker, NewAddress)]),
     row("follower-address-changed", OneFault, &[On(Follower, NewAddress)]),

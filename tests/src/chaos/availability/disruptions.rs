@@ -24,13 +24,14 @@ pub(super) async fn since(site: &Site, pods: &Value, scope: &Scope) -> anyhow::R
         let [before, after] = [pods, &pods_now].map(|list| elements(&list["items"]).find(is_named));
         let differs = |path| before.and_then(|pod| pod.pointer(path)) != after.and_then(|pod| pod.pointer(path));
         let is_healthy = !scope.lost.contains(&index);
+        let may_be_unready = scope.slow.contains(&index) || scope.restarted.contains(&index);
         let was_unready = nodes.iter().filter(is_named).any(|node| !is_ready(node));
         for (has_happened, what) in [
             (is_healthy && (differs("/metadata/uid") || differs("/metadata/deletionTimestamp")), "was evicted"),
             (!scope.rebooted.contains(&index) && differs("/status/containerStatuses/0/restartCount"), "was restarted"),
             (is_healthy && slices.iter().any(|slice| !has_endpoint(slice, name)), "was removed from its Service"),
             // A longer fault would have evicted the pod.
-            (is_healthy && !scope.slow.contains(&index) && was_unready, "had its node marked NotReady"),
+            (is_healthy && !may_be_unready && was_unready, "had its node marked NotReady"),
         ] {
             found.extend(has_happened.then(|| format!("the healthy pod on {name} {what}")));
         }

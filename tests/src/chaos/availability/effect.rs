@@ -46,7 +46,12 @@ pub(super) enum Effect {
     Cpu(u32, Processes),
     FreezeDisk,
     Iops(u32),
+    /// Kills all processes. The kernel still closes their connections.
     PowerOff,
+    /// The same, but the host falls silent first, so its peers receive nothing.
+    PowerCut,
+    /// `kubus restart`. There is nothing to clear.
+    Restart,
     /// A power failure that damages the journal. An operator repairs the member if it refuses to start.
     Journal(Damage),
     NewAddress,
@@ -105,6 +110,10 @@ impl Effect {
             Self::Iops(count) => host.slow_disk(begins.then_some(count)),
             Self::PowerOff if begins => host.power_off(),
             Self::PowerOff => host.power_on(),
+            Self::PowerCut if begins => host.unplug(true).and_then(|()| host.power_off()),
+            Self::PowerCut => host.unplug(false).and_then(|()| host.power_on()),
+            Self::Restart if begins => host.kubus(&["restart"]).map(drop),
+            Self::Restart => Ok(()),
             Self::Journal(damage) if begins => host.power_off().and_then(|()| damage_journal(host, on + 1, damage)),
             Self::Journal(_) => host.power_on().and_then(|()| operator::repair_if_refused(testbed, host, on + 1)),
             Self::NewAddress => {

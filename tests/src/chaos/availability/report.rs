@@ -8,11 +8,12 @@ const HEADER: &str = "\
 # Availability under each fault
 
 Writes, NATS and Watch are the longest intervals without a write at the API address, a response to any one NATS client,
-and an event for any one watcher. Service and Ingress count the failures among the requests that do not cross the fault.
+and an event for any one watcher, including an idle one at the API address. Service and Ingress count the failures among
+the requests for which a healthy pod is reachable. Ingress wait is the longest of those requests, and has the gap's target.
 A scenario also fails if a healthy pod is disrupted or the history is not linearizable. A dash means not measured.
 
-| Scenario | Passed | Targets: gap, pod | Writes | NATS | Watch | New pod | Service | Ingress | Recovery |
-|---|---|---|---|---|---|---|---|---|---|
+| Scenario | Passed | Targets: gap, pod | Writes | NATS | Watch | New pod | Service | Ingress | Ingress wait | Recovery |
+|---|---|---|---|---|---|---|---|---|---|---|
 ";
 
 /// The table of all scenarios, followed by the details of each.
@@ -43,7 +44,7 @@ pub(super) fn row(verdict: &Verdict) -> String {
         0 => "–".to_owned(),
         sent => format!("{} of {sent}", tally.failures.len()),
     }));
-    cells.push(seconds(measured.recovery));
+    cells.extend([measured.ingress_wait(), measured.recovery].map(seconds));
     format!("| {} |", cells.join(" | "))
 }
 

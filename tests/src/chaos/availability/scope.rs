@@ -12,6 +12,8 @@ pub(super) struct Scope {
     pub hit: BTreeSet<usize>,
     /// Hosts whose containers end.
     pub rebooted: BTreeSet<usize>,
+    /// Hosts on which Kubus restarts. Their nodes are NotReady until the new agent reports.
+    pub restarted: BTreeSet<usize>,
     /// Hosts whose pods are unreachable for long enough to leave their Services.
     pub lost: BTreeSet<usize>,
     /// Hosts that cannot be expected to start a pod in time.
@@ -43,7 +45,7 @@ impl Scope {
 
     fn add(&mut self, roles: &Roles, host: usize, effect: Effect, is_lasting: bool) {
         use Effect::*;
-        let is_rebooted = matches!(effect, PowerOff | Journal(_) | NewAddress);
+        let is_rebooted = matches!(effect, PowerOff | PowerCut | Journal(_) | NewAddress);
         let is_lost = is_rebooted || matches!(effect, DropIncoming | DropOutgoing | Partition);
         let is_lossy = is_lost || matches!(effect, BriefPartition | Loss(_) | MtuBlackHole | Bandwidth(_));
         // All components write their logs to the API server's disk.
@@ -53,6 +55,7 @@ impl Scope {
         for (set, applies) in [
             (&mut self.hit, true),
             (&mut self.rebooted, is_rebooted),
+            (&mut self.restarted, effect == Restart),
             (&mut self.lost, is_lost),
             (&mut self.lossy, is_lossy),
             (&mut self.ingresses, is_impaired),
@@ -89,6 +92,14 @@ mod tests {
     fn cut_routes_excuse_nothing() {
         let scope = scope("routes-cut");
         assert!([scope.lost, scope.slow, scope.gateways, scope.ingresses, scope.lossy].iter().all(BTreeSet::is_empty));
+    }
+
+    #[test]
+    fn restart_excuses_no_request_and_no_endpoint() {
+        let scope = scope("address-holder-restarted");
+        assert!(
+            [scope.lost, scope.rebooted, scope.gateways, scope.ingresses, scope.lossy].iter().all(BTreeSet::is_empty)
+        );
     }
 
     #[test]

@@ -63,7 +63,8 @@ pub(super) async fn run(
     }
     let window = began..Instant::now();
     measured.write_gap = Some(longest_gap(&clients.writes(), &window));
-    measured.watch_gap = clients.watches().iter().map(|(host, events)| (longest_gap(events, &window), *host)).max();
+    measured.watch_gap =
+        clients.watches().iter().map(|(watcher, events)| (longest_gap(events, &window), *watcher)).max();
     let status = check_status(site, &scope, measured);
     measured.failures.extend(status.err().map(|error| format!("{error:#}")));
 
@@ -79,8 +80,8 @@ pub(super) async fn run(
     measured.requests = requests.stop()?;
 
     // 4. Check the histories.
-    for (host, _) in clients.watches().iter().filter(|(_, events)| !is_gapless(events, &clients.writes())) {
-        measured.failures.push(format!("the watch from host {} skipped, repeated or reordered events", host + 1));
+    for (watcher, _) in clients.watches().iter().filter(|(_, events)| !is_gapless(events, &clients.writes())) {
+        measured.failures.push(format!("{watcher} skipped, repeated or reordered events"));
     }
     drop(clients);
     let record = workload.stop().await;

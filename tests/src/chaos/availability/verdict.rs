@@ -1,6 +1,6 @@
 //! Compares what clients observed during a scenario with its target.
 
-use super::api_clients::Revisions;
+use super::api_clients::{Revisions, Watcher};
 use super::bulk::LargeWrite;
 use super::catalog::{Scenario, Target};
 use super::requests::Tally;
@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 const LARGE_WRITE_LIMIT: Duration = Duration::from_millis(8_250);
 
 impl Target {
-    /// The longest interval without a write or an event.
+    /// The longest interval without a write or an event, and the longest wait of a request at an Ingress.
     pub(super) fn gap_limit(self) -> Duration {
         match self {
             Self::OneFault | Self::BrokenWorker => Duration::from_secs(5),
             Self::SlowLinks => LARGE_WRITE_LIMIT,
-            Self::Resumes => Duration::from_secs(10),
+            Self::GrayFailure | Self::Resumes => Duration::from_secs(10),
             Self::Progresses => Duration::from_secs(30),
         }
     }
@@ -24,7 +24,7 @@ impl Target {
     /// How long a new pod may take to become Ready.
     pub(super) fn pod_limit(self) -> Duration {
         match self {
-            Self::OneFault | Self::BrokenWorker | Self::SlowLinks => Duration::from_secs(15),
+            Self::OneFault | Self::BrokenWorker | Self::GrayFailure | Self::SlowLinks => Duration::from_secs(15),
             Self::Resumes => Duration::from_secs(25),
             Self::Progresses => Duration::from_secs(60),
         }
@@ -38,8 +38,8 @@ pub(super) struct Measurements {
     pub write_gap: Option<Duration>,
     /// The longest interval in which any one NATS client got no response.
     pub nats_gap: Option<Duration>,
-    /// The longest interval without an event, and the host at which that watcher began.
-    pub watch_gap: Option<(Duration, usize)>,
+    /// The longest interval without an event, and the watcher that had it.
+    pub watch_gap: Option<(Duration, Watcher)>,
     pub new_pod: Option<Duration>,
     /// Through Services, and through the Ingress.
     pub requests: [Tally; 2],
@@ -51,6 +51,14 @@ pub(super) struct Measurements {
     pub context: String,
     /// Failures that need no comparison with a limit.
     pub failures: Vec<String>,
+}
+
+impl Measurements {
+    /// The longest wait of a request at an Ingress, whether it succeeded or not.
+    pub fn ingress_wait(&self) -> Option<Duration> {
+        let [_, ingress] = &self.requests;
+        ingress.longest_wait
+    }
 }
 
 /// The result of one scenario.
@@ -65,12 +73,13 @@ impl Verdict {
     pub fn violations(&self) -> Vec<String> {
         let measured = &self.measured;
         let target = self.scenario.target;
-        let watch = format!("the watch from host {} paused for", measured.watch_gap.map_or(0, |(_, host)| host + 1));
+        let watch = measured.watch_gap.map(|(_, watcher)| format!("{watcher} paused for")).unwrap_or_default();
         let mut violations = measured.failures.clone();
         for (what, duration, limit) in [
             ("writes at the API address paused for", measured.write_gap, target.gap_limit()),
             ("a NATS client got no response for", measured.nats_gap, target.gap_limit()),
             (&watch, measured.watch_gap.map(|(gap, _)| gap), target.gap_limit()),
+            ("a request at the Ingress waited for", measured.ingress_wait(), target.gap_limit()),
             ("the new pod took", measured.new_pod, target.pod_limit()),
             ("the large write took", measured.large_write.map(|write| write.duration), LARGE_WRITE_LIMIT),
         ] {
@@ -127,8 +136,14 @@ mod tests {
 
     #[test]
     fn limit_depends_on_the_target() {
-        for (target, count) in [(Target::OneFault, 1), (Target::Resumes, 0)] {
-            let measured = Measurements { write_gap: Some(Duration::from_secs(6)), ..Measurements::default() };
+        for (target, count) in [(Target::OneFault, 3), (Target::GrayFailure, 0), (Target::Resumes, 0)] {
+            let gap = Duration::from_secs(6);
+            let measured = Measurements {
+                write_gap: Some(gap),
+                watch_gap: Some((gap, Watcher::ApiAddress)),
+                requests: [Tally::default(), Tally { longest_wait: Some(gap), ..Tally::default() }],
+                ..Measurements::default()
+            };
             assert_eq!(Verdict { scenario: Scenario { target, ..SCENARIOS[0] }, measured }.violations().len(), count);
         }
     }
