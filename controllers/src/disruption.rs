@@ -98,7 +98,7 @@ fn selector(budget: &PodDisruptionBudget) -> Option<Selector> {
     Selector::from_label_selector(budget.spec.as_ref()?.selector.as_ref()?).ok()
 }
 
-fn selects(budget: &PodDisruptionBudget, pod: &ObjectMeta) -> bool {
+pub(crate) fn selects(budget: &PodDisruptionBudget, pod: &ObjectMeta) -> bool {
     let none = BTreeMap::new();
     selector(budget).is_some_and(|selector| selector.matches(pod.labels.as_ref().unwrap_or(&none)))
 }

@@ -366,6 +366,16 @@ impl Simulation {
         }
     }
 
+    /// Replaces the controller manager with one that has new caches and remembers nothing.
+    pub fn fail_over(&mut self) {
+        let names: Vec<_> = self.collector.controllers.iter().map(|controller| controller.name).collect();
+        let mut successor = Self::new(&names);
+        std::mem::swap(&mut *successor.api.0.lock().expect("lock"), &mut *self.api.0.lock().expect("lock"));
+        successor.seed = self.seed;
+        successor.deliver_all();
+        *self = successor;
+    }
+
     /// Monotonic time.
     pub fn monotonic(&self) -> Duration {
         seconds(&self.clock)

@@ -31,7 +31,7 @@ fn pods(cluster: &Cluster) -> Vec<(String, String, String)> {
 }
 
 #[test]
-fn pods_of_a_lost_node_are_replaced_and_not_moved_back() {
+fn pods_of_a_lost_node_are_replaced_and_not_moved_back_at_once() {
     images::ensure();
     let cluster = Cluster::up(&["--control-planes", "3", "--nodes", "3", "--node-grace-ms", "4000"]);
     cluster.run(&format!("kubus apply -f {}", cluster.manifest("web.yaml", DEPLOYMENT)));
@@ -60,7 +60,7 @@ fn pods_of_a_lost_node_are_replaced_and_not_moved_back() {
     cluster.wait("the stale pods are gone", SOON, || {
         pods(&cluster).iter().all(|(pod, ..)| !on_lost.contains(pod)).then_some(())
     });
-    assert_eq!(pods(&cluster), survivors, "pods that run elsewhere are not moved back");
+    assert_eq!(pods(&cluster), survivors, "no pod moves before the node has settled");
     cluster.wait("no container of the stale pods is left", SOON, || {
         cluster.containers(true, &[&label]).is_empty().then_some(())
     });

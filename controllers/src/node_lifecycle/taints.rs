@@ -95,6 +95,12 @@ pub fn is_evicting(taint: &Taint) -> bool {
     taint.effect == NO_EXECUTE && (taint.key == NOT_READY || taint.key == UNREACHABLE)
 }
 
+/// Since when the node has such a taint.
+pub fn evicting_since(node: &Node) -> Option<Timestamp> {
+    let taint = node.spec.as_ref()?.taints.as_ref()?.iter().find(|taint| is_evicting(taint))?;
+    taint.time_added.as_ref().map(|time| time.0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,6 +2,7 @@
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/>
 
 pub mod ranking;
+mod recovery;
 pub mod replica_set;
 pub mod replication_controller;
 pub mod status;
@@ -18,6 +19,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kubus_proto::KindRow;
 use kubus_proto::kinds::pod;
 use kubus_proto::selector::Selector;
+use recovery::{Recovery, Surroundings};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,6 +47,12 @@ pub struct Desired<'a> {
     pub component: &'static str,
 }
 
+impl Desired<'_> {
+    fn owner(&self) -> PodOwner<'_> {
+        PodOwner { row: self.row, metadata: self.metadata, component: self.component }
+    }
+}
+
 /// The observed state.
 pub struct Observed<'a> {
     /// Pods it manages, as cached, finished and terminating ones too.
@@ -63,6 +71,8 @@ pub struct Observed<'a> {
     pub namespace_terminating: bool,
     /// A random number for names.
     pub seed: u64,
+    /// Its Deployment and the nodes, if a node's failure may concern it.
+    pub surroundings: Option<Surroundings<'a>>,
 }
 
 impl<'a> Observed<'a> {
@@ -85,6 +95,7 @@ impl<'a> Observed<'a> {
             failure: o.failure,
             namespace_terminating: o.caches.is_terminating(namespace),
             seed: o.seed,
+            surroundings: None,
         }
     }
 }
@@ -94,6 +105,7 @@ pub fn plan(now: Now, desired: &Desired<'_>, observed: &Observed<'_>) -> Plan {
     let mut plan = Plan::nothing();
     let (mut claimed, released): (Vec<_>, Vec<_>) =
         observed.owned.iter().cloned().partition(|p| matches(&desired.selector, p));
+    let mut recovery = Recovery::default();
     if !object::is_deleting(desired.metadata) {
         if !adopt(desired, observed, &mut claimed, &mut plan) {
             return plan;
@@ -101,16 +113,21 @@ pub fn plan(now: Now, desired: &Desired<'_>, observed: &Observed<'_>) -> Plan {
         for pod in released.iter().filter(|p| !object::is_deleting(&p.metadata)) {
             plan.act(ownership::release(object::uid(desired.metadata), &pod::ROW, &pod.metadata));
         }
+        recovery = recovery::plan(now.wall, desired, observed, &claimed);
+        claimed.retain(|pod| !recovery.uncounted.contains(object::uid(&pod.metadata)));
+        plan.steps.append(&mut recovery.first);
         scale(desired, observed, &claimed, &mut plan);
     }
     let own = Key::of(desired.metadata);
-    let (status, available_in) = status::calculate(now.wall, desired, &claimed, observed);
+    let (status, available_in) = status::calculate(now.wall, desired, &claimed, observed, &recovery);
     if status != desired.status && !observed.in_flight.changed.contains(&own) {
         let target = Target::exact(desired.row, desired.metadata);
         let patch = json!({"status": status.patch(&desired.status)});
         plan.act(Action::Patch { target, subresource: "status", patch });
     }
-    if let Some(delay) = available_in {
+    plan.steps.append(&mut recovery.last);
+    plan.events.append(&mut recovery.events);
+    for delay in available_in.into_iter().chain(recovery.requeue_after) {
         plan.again_after(delay);
     }
     plan
@@ -163,7 +180,7 @@ pub fn is_alive(row: &'static KindRow, metadata: &ObjectMeta, live: &Live, plan:
 
 /// Creates what is missing or deletes what is too much; what is in flight counts as done.
 fn scale(desired: &Desired<'_>, observed: &Observed<'_>, claimed: &[Arc<Pod>], plan: &mut Plan) {
-    let owner = PodOwner { row: desired.row, metadata: desired.metadata, component: desired.component };
+    let owner = desired.owner();
     let going = |p: &Pod| observed.in_flight.deleted.contains(object::uid(&p.metadata));
     let mut active: Vec<_> = claimed.iter().filter(|p| pods::is_active(p) && !going(p)).cloned().collect();
     let have = active.len() + observed.in_flight.created.len();

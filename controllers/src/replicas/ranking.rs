@@ -14,12 +14,7 @@ pub const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 /// Sorts `candidates` so that those to delete first come first. `related` are the active pods of all sets with the same
 /// controller: of two equal pods the one on the fuller node goes.
 pub fn sort(candidates: &mut [Arc<Pod>], related: &[Arc<Pod>]) {
-    let mut on_node: HashMap<&str, usize> = HashMap::default();
-    for pod in related.iter().filter(|p| pods::is_active(p)) {
-        if let Some(node) = pods::node_name(pod) {
-            *on_node.entry(node).or_default() += 1;
-        }
-    }
+    let on_node = count_by_node(related);
     candidates.sort_by_cached_key(|pod| {
         let node = pods::node_name(pod);
         let doubled = node.and_then(|n| on_node.get(n)).copied().unwrap_or(0);
@@ -36,6 +31,31 @@ pub fn sort(candidates: &mut [Arc<Pod>], related: &[Arc<Pod>]) {
             object::uid(&pod.metadata).to_owned(),
         )
     });
+}
+
+/// Takes the `count` pods to delete out of `pods`, so that the rest are spread evenly. Unlike [`sort`], it counts the nodes'
+/// pods again after each, and prefers the older of two pods even if that has only just become ready again.
+pub fn take_evenly(pods: &mut Vec<Arc<Pod>>, count: usize, is_available: impl Fn(&Pod) -> bool) -> Vec<Arc<Pod>> {
+    let mut taken = Vec::new();
+    for _ in 0..count {
+        let on_node = count_by_node(pods);
+        let rank = |pod: &Pod| {
+            let doubled = pods::node_name(pod).map(|node| on_node[node]);
+            let health = (doubled.is_some(), phase_rank(pod), pods::is_ready(pod), is_available(pod));
+            (health, deletion_cost(pod), Reverse(doubled), Reverse(object::created(&pod.metadata)))
+        };
+        let Some(first) = (0..pods.len()).min_by_key(|index| rank(&pods[*index])) else { break };
+        taken.push(pods.remove(first));
+    }
+    taken
+}
+
+fn count_by_node(pods: &[Arc<Pod>]) -> HashMap<&str, usize> {
+    let mut on_node: HashMap<&str, usize> = HashMap::default();
+    for node in pods.iter().filter(|pod| pods::is_active(pod)).filter_map(|pod| pods::node_name(pod)) {
+        *on_node.entry(node).or_default() += 1;
+    }
+    on_node
 }
 
 fn phase_rank(pod: &Pod) -> u8 {

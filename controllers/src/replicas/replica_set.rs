@@ -1,15 +1,17 @@
 //! ReplicaSet controller. <https://kubernetes.io/docs/concepts/workloads/controllers/replicaset/>
 
+use super::recovery::Surroundings;
 use super::status::{Condition, Status};
 use super::{Desired, Observed};
 use crate::controller::{Controller, Observation, Watch, controller_key, no_first_keys, own_key};
 use crate::informer::{Caches, Change, Index, Object};
+use crate::node_lifecycle::{self, taints};
 use crate::object::{self, Key};
 use crate::plan::Plan;
 use crate::pods;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::Pod;
-use kubus_proto::kinds::{pod, replica_set};
+use kubus_proto::kinds::{node, pod, replica_set};
 use kubus_proto::selector::Selector;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,6 +22,7 @@ pub static CONTROLLER: Controller = Controller {
     watches: &[
         Watch { row: Some(&replica_set::ROW), keys: own_key },
         Watch { row: Some(&pod::ROW), keys: keys_of_pod },
+        Watch { row: Some(&node::ROW), keys: keys_of_node },
     ],
     plan: reconcile,
     workers: 5,
@@ -42,6 +45,22 @@ fn keys_of_pod(caches: &Caches, change: &Change) -> Vec<Key> {
         keys.extend(sets.into_iter().filter(matching).map(|set| Key::of(&set.metadata)));
     }
     keys
+}
+
+/// The sets with pods on a node that has failed or returned.
+fn keys_of_node(caches: &Caches, change: &Change) -> Vec<Key> {
+    let (Some(Object::Node(before)), Some(Object::Node(after))) = (&change.before, &change.after) else {
+        return Vec::new();
+    };
+    let health = |node| (node_lifecycle::is_ready(node), taints::evicting_since(node));
+    if health(before) == health(after) {
+        return Vec::new();
+    }
+    let set = |pod: &Arc<Pod>| {
+        let name = object::controller_of_kind(&pod.metadata, &replica_set::ROW)?;
+        Some(Key::new(object::namespace(&pod.metadata), name))
+    };
+    caches.pods.select(&Index::Node(object::name(&after.metadata).to_owned())).iter().filter_map(set).collect()
 }
 
 fn selector(set: &ReplicaSet) -> Option<Selector> {
@@ -91,7 +110,8 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let Some(desired) = desired(&set) else {
         return Plan::nothing();
     };
-    let observed = Observed::gather(o, &set.metadata, &desired.selector, related(o.caches, &set));
+    let mut observed = Observed::gather(o, &set.metadata, &desired.selector, related(o.caches, &set));
+    observed.surroundings = Surroundings::gather(o.now.wall, o.caches, &set, &observed.owned);
     super::plan(o.now, &desired, &observed)
 }
 

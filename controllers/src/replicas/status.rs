@@ -1,5 +1,6 @@
 //! Status of a ReplicaSet or ReplicationController: how many pods there are, and whether the last attempt failed.
 
+use super::recovery::{self, Recovery};
 use super::{Desired, Observed};
 use crate::plan::{FailedVerb, Failure};
 use crate::{object, pods};
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A condition of the status (`ReplicaFailure`).
+/// A condition of the status (`ReplicaFailure` or `Displaced`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
     pub type_: String,
@@ -73,14 +74,18 @@ pub fn calculate(
     desired: &Desired<'_>,
     claimed: &[Arc<Pod>],
     observed: &Observed<'_>,
+    recovery: &Recovery,
 ) -> (Status, Option<Duration>) {
     let template_labels = desired.template.and_then(|t| t.metadata.as_ref()).and_then(|m| m.labels.clone());
     let template_labels = template_labels.unwrap_or_default();
+    // The additional pod of a move is no replica, and the set does not fail without it.
+    let (creating, failure) =
+        if recovery.is_moving { (0, None) } else { (observed.in_flight.created.len(), observed.failure) };
     let mut status = Status {
         observed_generation: desired.metadata.generation.unwrap_or(0),
-        conditions: conditions(now, desired, observed.failure),
+        conditions: conditions(now, desired, failure, recovery),
         // Count pods that the cache does not show yet: a Deployment relies on this number.
-        replicas: i32::try_from(observed.in_flight.created.len()).unwrap_or(i32::MAX),
+        replicas: i32::try_from(creating).unwrap_or(i32::MAX),
         ..Status::default()
     };
     let mut next = None;
@@ -112,8 +117,10 @@ pub fn calculate(
     (status, next)
 }
 
-fn conditions(now: Timestamp, desired: &Desired<'_>, failure: Option<&Failure>) -> Vec<Condition> {
-    let mut all: Vec<_> = desired.status.conditions.iter().filter(|c| c.type_ != "ReplicaFailure").cloned().collect();
+fn conditions(now: Timestamp, desired: &Desired<'_>, failure: Option<&Failure>, recovery: &Recovery) -> Vec<Condition> {
+    let foreign =
+        desired.status.conditions.iter().filter(|c| c.type_ != "ReplicaFailure" && c.type_ != recovery::CONDITION);
+    let mut all: Vec<_> = foreign.chain(&recovery.condition).cloned().collect();
     let before = desired.status.conditions.iter().find(|c| c.type_ == "ReplicaFailure");
     let reason = match failure.map(|f| f.verb) {
         Some(FailedVerb::Create) => "FailedCreate",

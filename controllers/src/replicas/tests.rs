@@ -63,6 +63,7 @@ fn observed<'a>(owned: Vec<Arc<Pod>>, in_flight: &'a InFlight, live: &'a Live) -
         failure: None,
         namespace_terminating: false,
         seed: 7,
+        surroundings: None,
     }
 }
 
