@@ -3,6 +3,7 @@
 
 use super::placement::REFUSED_BY_MEMBER;
 use super::pod::{Status, is_planned_stop, read_at_start};
+use super::workload::is_replaced;
 use super::{conditions, pods};
 use crate::cache::Filter;
 use crate::finding::Finding;
@@ -162,7 +163,7 @@ pub fn earlier_damage(view: &View, object: &Object, pods: &[Object]) -> Damage {
         return Damage::default();
     }
     let mut pods: Vec<Pod> = pods.iter().filter_map(Pod::of).collect();
-    pods.retain(|pod| !pod.is_deleting() && !pod.is_finished());
+    pods.retain(|pod| !pod.is_deleting() && !pod.is_finished() && !is_replaced(view, &workload, *pod));
     pods.retain(|pod| pod.is_controlled_by(&workload) || pod.workload() == workload.reference());
     let template = |pod: &Pod| format!("{}{}", pod.label("pod-template-hash"), pod.label("controller-revision-hash"));
     let newest = pods.iter().max_by_key(|pod| pod.created()).map(template);
@@ -214,6 +215,7 @@ fn is_observed(workload: &Workload) -> bool {
 fn pods_by_template<'a>(view: &View<'a>, workload: &Workload) -> (Vec<Pod<'a>>, Vec<Pod<'a>>) {
     let mut all = pods::selected(view, workload.namespace(), Some(&workload.selector)).unwrap_or_default();
     all.retain(|pod| pod.is_controlled_by(workload) || pod.workload() == workload.reference());
+    all.retain(|pod| !is_replaced(view, workload, *pod));
     let label = match workload.kind() {
         "Deployment" => {
             let owned = Filter::Owner(workload.uid().to_owned());

@@ -1,6 +1,6 @@
 //! Diagnoses Deployments, ReplicaSets, ReplicationControllers, StatefulSets and DaemonSets.
 
-use super::{CONTROLLER_TIMEOUT_S, admission, daemon_set, pod, pods, requests};
+use super::{CONTROLLER_TIMEOUT_S, admission, daemon_set, node, pod, pods, requests};
 use crate::finding::Finding;
 use crate::phrase::{Phrase, phrase};
 use crate::report::Health;
@@ -23,7 +23,9 @@ pub fn diagnose(view: &View, workload: &Workload) -> Finding {
             phrase!("has not finished its rollout: {} new and {} old pods, {} of them ready", updated, old, ready);
     }
     let is_short = ready < wanted || is_rolling;
-    let pods = own_pods(view, workload, is_short);
+    let mut pods = own_pods(view, workload, is_short);
+    let replaced: Vec<Pod> =
+        pods.iter_mut().flat_map(|pods| pods.extract_if(.., |pod| is_replaced(view, workload, *pod))).collect();
     let mut problems = Vec::new();
     if is_short {
         problems.extend(refusal(view, workload, existing < wanted, &summary));
@@ -72,7 +74,11 @@ pub fn diagnose(view: &View, workload: &Workload) -> Finding {
             }
             let manual = has_old_pods.then(|| format!("its update strategy has updated only {updated} of them"));
             let symptoms = pods.first().map(|first| pod::symptoms(view, *first)).unwrap_or_default();
-            Finding::healthy(summary).evidence(manual).evidence(symptoms).evidence(missing_service(view, workload))
+            let replaced = replaced
+                .first()
+                .map(|pod| format!("{} on the failed node {} has been replaced", pod.reference(), pod.node()));
+            let finding = Finding::healthy(summary).evidence(manual).evidence(replaced);
+            finding.evidence(symptoms).evidence(missing_service(view, workload))
         }
     }
 }
@@ -96,6 +102,17 @@ pub fn own_pods<'a>(view: &View<'a>, workload: &Workload, is_short: bool) -> Opt
         false => is_short || !pod.is_deleting(),
     });
     Some(all)
+}
+
+/// Whether a pod on a failed node is only kept in case the node returns, while other pods provide all replicas.
+pub(super) fn is_replaced(view: &View, workload: &Workload, pod: Pod) -> bool {
+    if !matches!(workload.kind(), "Deployment" | "ReplicaSet") || workload.ready < workload.wanted {
+        return false;
+    }
+    // The reason also serves a user who may not read nodes.
+    let is_silent = pod.condition("Ready", "False").is_some_and(|ready| ready.reason == "NodeStatusUnknown");
+    let is_unready = !pod.is_ready() && !pod.node().is_empty();
+    is_silent || is_unready && node::of(view, pod).is_some_and(|node| !node.has_condition("Ready"))
 }
 
 /// Why the API server refuses the workload's pods or ReplicaSet.

@@ -51,6 +51,20 @@ async fn only_a_refused_pull_is_stuck() {
 }
 
 #[tokio::test]
+async fn replaced_pod_of_a_failed_node_does_not_hold_up_a_release() {
+    let failed = object("v1 Node n2", "status: {conditions: [{type: Ready, status: Unknown}]}");
+    let stranded = pod("stranded", "spec: {nodeName: n2}, status: {conditions: [{type: Ready, status: 'False'}]}");
+    let objects = |wanted| [deployment(1, wanted), pod("new", ""), stranded.clone(), failed.clone(), node()];
+    assert_eq!(stage(objects(2)).await, Stage::Waiting);
+
+    let fake = Fake::with(objects(1));
+    let standing = &assess(&fake, &[&fake.objects[0]]).await[0];
+    assert_eq!((standing.stage, standing.damage.failing_percent), (Stage::Done, 0));
+    let report = format!("{:?}", standing.report);
+    assert!(report.contains("pod/stranded on the failed node n2 has been replaced"), "{report}");
+}
+
+#[tokio::test]
 async fn a_broken_pod_of_the_previous_template_does_not_fail_the_fix() {
     let broken = pod("old", &waiting("InvalidImageName", "invalid"));
     let new_set = "metadata: {labels: {pod-template-hash: fixed},
