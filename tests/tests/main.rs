@@ -7,6 +7,7 @@ mod apiserver_faults;
 mod atomic_apply;
 mod bad_input;
 mod built_ins;
+mod capacity;
 mod certificates;
 mod clients;
 mod clusters;
