@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// How long a host may acknowledge nothing. Its kernel does that however busy the backend is.
 pub const SILENCE_LIMIT: Duration = Duration::from_secs(4);
+/// How long a backend must accept no data to count as stalled.
+const STALL_LIMIT: Duration = Duration::from_secs(1);
 
 /// The kernel's view of one connection.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +26,8 @@ pub enum Liveness {
     Idle,
     /// Data is queued and the host owes no reply, as when the backend reads slowly.
     Responding,
+    /// The backend has stopped reading, so TCP's rare probes say little about its host.
+    Stalled,
     /// The host owes a reply.
     Awaited,
     Dead,
@@ -38,7 +42,8 @@ impl Liveness {
         let owes_acknowledgement = state.unacknowledged_segments > 0 && state.since_sent < state.since_received;
         // Window probes are up to two minutes apart, so one lost probe looks like a long silence.
         if !owes_acknowledgement && state.unanswered_probes < 2 {
-            return Self::Responding;
+            let is_stalled = state.since_sent >= STALL_LIMIT;
+            return if is_stalled { Self::Stalled } else { Self::Responding };
         }
         // At the first check, the reply may still be on its way.
         if self == Self::Awaited && state.since_received >= SILENCE_LIMIT { Self::Dead } else { Self::Awaited }
@@ -47,16 +52,17 @@ impl Liveness {
 
 #[cfg(test)]
 mod tests {
-    use super::Liveness::{Awaited, Dead, Idle, Responding};
+    use super::Liveness::{Awaited, Dead, Idle, Responding, Stalled};
     use super::*;
 
     #[test]
     fn only_a_host_that_owes_a_reply_for_too_long_is_dead() {
         for (case, before, queued_bytes, unacknowledged_segments, unanswered_probes, sent, received, expected) in [
             ("slow response", Awaited, 0, 0, 0, 600, 1, Idle),
-            ("full window", Awaited, 9, 0, 0, 600, 100, Responding),
-            ("one lost window probe", Awaited, 9, 0, 1, 600, 100, Responding),
-            ("segment refused", Awaited, 9, 1, 0, 11, 10, Responding),
+            ("slow reader", Stalled, 9, 0, 0, 0, 0, Responding),
+            ("full window", Awaited, 9, 0, 0, 600, 100, Stalled),
+            ("one lost window probe", Awaited, 9, 0, 1, 600, 100, Stalled),
+            ("segment refused", Awaited, 9, 1, 0, 11, 10, Stalled),
             ("just sent", Responding, 9, 1, 0, 0, 100, Awaited),
             ("short outage", Awaited, 9, 1, 0, 1, 3, Awaited),
             ("data unacknowledged", Awaited, 9, 1, 0, 1, 4, Dead),

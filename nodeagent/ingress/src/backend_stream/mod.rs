@@ -2,14 +2,16 @@
 //!
 //! TCP keepalive does that while nothing is queued for sending, and this module does it otherwise. `TCP_USER_TIMEOUT`
 //! would also end uploads to a live backend that pauses reading. Probing with new connections would mistake a full
-//! accept queue for a dead host.
+//! accept queue for a dead host. While a backend reads nothing, a [`sentinel`] watches its host.
 
 mod connector;
 mod liveness;
+mod sentinel;
 mod sock_diag;
 
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use liveness::{Liveness, SILENCE_LIMIT};
+use sentinel::Sentinel;
 use socket2::SockRef;
 use std::error::Error;
 use std::io::{self, ErrorKind, IoSlice};
@@ -41,47 +43,47 @@ pub struct BackendStream {
     last_read: Instant,
     /// Has no meaning while `liveness` is `Idle`.
     next_check: Pin<Box<Sleep>>,
+    /// Set only while `liveness` is `Stalled`.
+    sentinel: Option<Sentinel>,
 }
 
 impl BackendStream {
     fn new(socket: TcpStream) -> Self {
         let next_check = Box::pin(sleep(Duration::ZERO));
-        Self { socket, liveness: Liveness::Idle, last_read: Instant::now(), next_check }
+        Self { socket, liveness: Liveness::Idle, last_read: Instant::now(), next_check, sentinel: None }
     }
 
     /// Completes once the host is dead.
     fn poll_failure(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         loop {
+            if self.sentinel.as_mut().is_some_and(|sentinel| Pin::new(sentinel).poll(context).is_ready()) {
+                self.enter(Liveness::Dead);
+            }
             match self.liveness {
                 Liveness::Idle => return Poll::Pending,
                 Liveness::Dead => return Poll::Ready(ErrorKind::TimedOut.into()),
-                Liveness::Responding | Liveness::Awaited => ready!(self.next_check.as_mut().poll(context)),
+                Liveness::Responding | Liveness::Stalled | Liveness::Awaited => {
+                    ready!(self.next_check.as_mut().poll(context));
+                }
             }
             // A connection that delivers data costs no system calls.
-            if Instant::now() >= self.first_check() {
+            if self.last_read.elapsed() >= CHECK_INTERVAL {
                 self.check();
             }
             self.schedule_check();
         }
     }
 
-    /// It takes two checks to find a host dead.
-    fn first_check(&self) -> Instant {
-        self.last_read + (SILENCE_LIMIT - CHECK_INTERVAL)
-    }
-
     fn schedule_check(&mut self) {
-        let due = self.first_check().max(Instant::now() + CHECK_INTERVAL);
-        self.next_check.as_mut().reset(due);
+        self.next_check.as_mut().reset(Instant::now() + CHECK_INTERVAL);
     }
 
     fn check(&mut self) {
         // A connection that the kernel has closed has no peer, and reports its own error.
         let (Ok(local), Ok(peer)) = (self.socket.local_addr(), self.socket.peer_addr()) else {
-            self.liveness = Liveness::Idle;
-            return;
+            return self.enter(Liveness::Idle);
         };
-        self.liveness = match sock_diag::query(local, peer) {
+        let liveness = match sock_diag::query(local, peer) {
             Ok(state) => self.liveness.next(&state),
             Err(error) => {
                 static WARNING: Once = Once::new();
@@ -91,7 +93,17 @@ impl BackendStream {
                 Liveness::Responding
             }
         };
-        if self.liveness == Liveness::Dead {
+        self.enter(liveness);
+    }
+
+    fn enter(&mut self, liveness: Liveness) {
+        self.liveness = liveness;
+        if liveness != Liveness::Stalled {
+            self.sentinel = None;
+        } else if self.sentinel.is_none() {
+            self.sentinel = self.socket.peer_addr().ok().map(sentinel::of);
+        }
+        if liveness == Liveness::Dead {
             // Discard the queued data on closing, or a host that comes back would get a request that has failed.
             _ = SockRef::from(&self.socket).set_linger(Some(Duration::ZERO));
         }
@@ -124,6 +136,8 @@ impl AsyncRead for BackendStream {
             return self.poll_failure(context).map(Err);
         }
         self.last_read = Instant::now();
+        // A backend that sends is alive. Checks pause meanwhile, so none would release the sentinel.
+        self.sentinel = None;
         result
     }
 }
