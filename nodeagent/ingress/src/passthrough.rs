@@ -70,9 +70,12 @@ impl<'a> Pods<'a> {
     pub async fn forward(self, mut client: impl AsyncRead + AsyncWrite + Unpin, proxy: &Proxy) {
         let seed = rand::random::<u32>() as usize;
         let mut tried = Vec::new();
-        while tried.len() < ATTEMPTS
-            && let Some(address) = proxy.choose_backend(self.addresses, &tried, seed)
-        {
+        for attempt in 0..ATTEMPTS {
+            let chosen = match attempt {
+                0 => proxy.choose_backend(self.addresses, &tried, seed),
+                _ => proxy.choose_reachable(self.addresses, &mut tried, seed).await,
+            };
+            let Some(address) = chosen else { return };
             if let Ok(Some(mut pod)) = tokio::time::timeout(CONNECT_TIMEOUT, connect(address, self.tls)).await {
                 proxy.stopping().run_until_cancelled(copy_bidirectional(&mut client, &mut pod)).await;
                 return;
@@ -95,4 +98,65 @@ async fn connect(address: SocketAddr, tls: Option<&BackendTls>) -> Option<Box<dy
     let mut connector = tls.connector(address, false).ok()?;
     let pod = connector.call(Uri::from_static("https://pod")).await.ok()?;
     Some(Box::new(TokioIo::new(pod)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::certificates::{self, Certificates};
+    use crate::metrics::Metrics;
+    use crate::record::Recorder;
+    use kubus_http::{Activity, ConnectionLimit, tls_handshake};
+    use socket2::{SockFilter, SockRef};
+    use std::sync::Arc;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    const DEADLINE: Duration = Duration::from_secs(25);
+    /// A pod that drops packets before its own are acknowledged retransmits them, which a dead host would not.
+    const DELAYED_ACK: Duration = Duration::from_millis(500);
+
+    /// Forwards a connection to a pod whose host dies after the first byte.
+    async fn forward_to_dying_host(tls: Option<&BackendTls>) {
+        let records = Recorder { metrics: Arc::new(Metrics::new(None)), log: None };
+        let proxy =
+            Proxy::new(Arc::default(), records, 443, Default::default(), Default::default(), Default::default());
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let addresses = [listener.local_addr().expect("an address")];
+        let (mut client, accepted) = tokio::io::duplex(64);
+        client.write_u8(1).await.expect("written");
+        let pod = async {
+            let (stream, peer) = listener.accept().await.expect("a connection");
+            let socket = SockRef::from(&stream).try_clone().expect("a duplicate");
+            let mut stream: Box<dyn Duplex> = Box::new(stream);
+            if tls.is_some() {
+                let served = Arc::new(Certificates::new(Arc::default()).expect("a certificate"));
+                let configuration = certificates::configuration(served).expect("valid");
+                let (activity, limit) = (Activity::new(), ConnectionLimit::new(1));
+                stream = Box::new(tls_handshake(stream, peer, configuration, &activity, &limit).await.expect("TLS"));
+            }
+            stream.read_u8().await.expect("the first byte");
+            tokio::time::sleep(DELAYED_ACK).await;
+            const RETURN: u16 = 6;
+            socket.attach_filter(&[SockFilter::new(RETURN, 0, 0, 0)]).expect("all packets are dropped");
+            client.write_u8(2).await.expect("written");
+            // Keeps it open.
+            socket
+        };
+        tokio::join!(Pods { addresses: &addresses, tls }.forward(accepted, &proxy), pod);
+    }
+
+    #[tokio::test]
+    async fn connection_to_a_dead_host_is_closed_with_and_without_backend_tls() {
+        let tls = BackendTls {
+            secret: None,
+            client: None,
+            verifies: false,
+            name: "pod".to_owned(),
+            sends_name: true,
+            alternative_names: Vec::new(),
+        };
+        let both = futures::future::join(forward_to_dying_host(None), forward_to_dying_host(Some(&tls)));
+        tokio::time::timeout(DEADLINE, both).await.expect("both connections end");
+    }
 }

@@ -157,7 +157,8 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> RetryableBody<B> {
             return;
         };
         let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-        self.buffered = data.filter(|data| Some(data.len() as u64) == length).cloned();
+        // In HTTP/2, trailers may follow a body of known length.
+        self.buffered = data.filter(|data| Some(data.len() as u64) == length && shared.body.is_end_stream()).cloned();
         // Other handles still read it from here.
         shared.peeked = Some(frame.map(|frame| frame.map_err(Into::into)));
     }
@@ -254,6 +255,10 @@ mod tests {
             Poll::Ready((!self.0.is_empty()).then(|| Ok(Frame::data(self.0.remove(0).into()))))
         }
 
+        fn is_end_stream(&self) -> bool {
+            self.0.is_empty()
+        }
+
         fn size_hint(&self) -> SizeHint {
             SizeHint::with_exact(self.0.concat().len() as u64)
         }
@@ -261,7 +266,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_is_buffered_only_if_it_is_small_and_complete_and_is_never_shortened() {
-        for (frames, is_buffered) in [(vec!["abcd"], true), (vec!["ab", "cd"], false), (vec!["abcde"], false)] {
+        // The empty frame stands for trailers.
+        for (frames, is_buffered) in
+            [(vec!["abcd"], true), (vec!["abcd", ""], false), (vec!["ab", "cd"], false), (vec!["abcde"], false)]
+        {
             let sent = frames.concat();
             let mut body = RetryableBody::new(Frames(frames), None);
             let earlier_handle = body.clone();

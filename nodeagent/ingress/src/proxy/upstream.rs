@@ -89,19 +89,23 @@ impl Proxy {
         upstream: Upstream<'_>,
     ) -> Result<(Response<Body>, SocketAddr), Reply> {
         let Upstream { mut route, tls, mut pinned, is_external, attempts } = upstream;
-        if tls.is_none() && route.settings.speech != Some(BackendProtocol::Http2) {
-            body.buffer_if_arrived(ARRIVED_BODY_LIMIT_BYTES);
-        }
+        body.buffer_if_arrived(ARRIVED_BODY_LIMIT_BYTES);
         let (mut tried, seed) = (Vec::new(), rand::random::<u32>() as usize);
         let mut failure = Reply::new(StatusCode::SERVICE_UNAVAILABLE, "503 no pod is ready\n");
         let started = Instant::now();
         let mut was_unreachable = false;
+        let mut was_down = false;
         for attempt in 0..attempts {
             if attempt > 0 && !is_external {
                 route = self.refreshed(exchange, &route).unwrap_or(route);
             }
-            let choose = || self.choose_backend(&route.backends, &tried, seed);
-            let backend = match pinned.take().or_else(choose) {
+            let chosen = if was_down {
+                // Boxed, so that other requests do not carry its state.
+                Box::pin(self.choose_reachable(&route.backends, &mut tried, seed)).await
+            } else {
+                pinned.take().or_else(|| self.choose_backend(&route.backends, &tried, seed))
+            };
+            let backend = match chosen {
                 Some(backend) => backend,
                 None if tried.is_empty() => break,
                 None if was_unreachable
@@ -136,7 +140,8 @@ impl Proxy {
             };
             failure = broken(&*error);
             was_unreachable = is_unreachable(&*error);
-            if is_connect || was_unreachable {
+            was_down = is_connect || was_unreachable;
+            if was_down {
                 self.avoid_backend(backend);
             }
             if !body.can_retry() || !(is_connect || is_repeatable(&exchange.head.method)) {

@@ -2,6 +2,8 @@
 
 use super::*;
 use futures::future::join_all;
+use http_body::Frame;
+use http_body_util::StreamBody;
 use socket2::{SockFilter, SockRef, Socket};
 use std::sync::Mutex;
 use tokio::time::{sleep, timeout};
@@ -108,6 +110,77 @@ async fn requests_do_not_queue_to_connect_to_a_dead_host() {
         assert!(responses.iter().all(|(code, _)| *code == 502), "{responses:?}");
     })
     .await;
+}
+
+#[tokio::test]
+async fn request_waits_for_only_one_of_several_dead_backends() {
+    with_both_protocols(async |settings| {
+        let hosts = join_all((0..6).map(|_| Host::start())).await;
+        join_all(hosts.iter().map(Host::power_off)).await;
+        let backends = hosts.iter().map(|host| host.address).chain([pod().await]).collect();
+        let front = Front::new(vec![("/", backends, settings)]).await;
+        let responses = join_all((0..20).map(|_| front.ask(Method::POST, "/", Version::HTTP_11, "order"))).await;
+        assert!(responses.iter().all(|(code, _)| *code == 200), "{responses:?}");
+        assert!(front.metrics.retries.get() <= 20, "each request is retried at most once");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn small_put_to_a_dead_host_is_sent_to_another() {
+    with_both_protocols(async |settings| {
+        let host = Host::start().await;
+        let front = Front::new(vec![("/", vec![host.address, pod().await], settings)]).await;
+        host.wait_for_response(&front).await;
+        host.power_off().await;
+        while front.metrics.retries.get() == 0 {
+            let (code, text) = front.ask(Method::PUT, "/", Version::HTTP_11, "content").await;
+            assert!(code == 200 && text.ends_with(" content"), "{code} {text}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn quiet_grpc_stream_from_a_dead_host_is_reset() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let settings = Settings { speech: Some(BackendProtocol::Http2), ..Settings::default() };
+    let front = Front::new(vec![("/", vec![listener.local_addr().unwrap()], settings)]).await;
+    let backend = tokio::spawn(async move {
+        let (stream, _) = listener.accept().await.unwrap();
+        let socket = SockRef::from(&stream).try_clone().unwrap();
+        let endless = || StreamBody::new(futures::stream::pending::<Result<Frame<Bytes>, Infallible>>());
+        let service = service_fn(move |_| async move { Ok::<_, Infallible>(Response::new(endless())) });
+        let server = auto::Builder::new(TokioExecutor::new());
+        tokio::spawn(async move { server.serve_connection(TokioIo::new(stream), service).await.is_ok() });
+        socket
+    });
+    let request = Request::post(format!("http://{}/a.Service/Watch", front.address)).version(Version::HTTP_2);
+    let request = request.header("content-type", "application/grpc").body(Full::from("message")).unwrap();
+    let response = front.client2.request(request).await.unwrap();
+    let socket = backend.await.unwrap();
+    sleep(DELAYED_ACK).await;
+    drop_packets(&socket);
+    assert!(timeout(DEADLINE, response.collect()).await.unwrap().is_err());
+}
+
+#[tokio::test]
+async fn stalled_upload_to_a_dead_host_fails_with_502() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let front = Front::new(vec![("/", vec![listener.local_addr().unwrap()], Settings::default())]).await;
+    let mut client = TcpStream::connect(front.address).await.unwrap();
+    // More than the backend's receive window, and less than the buffers in front of it.
+    let body = vec![0; 512 << 10];
+    client
+        .write_all(format!("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", body.len()).as_bytes())
+        .await
+        .unwrap();
+    client.write_all(&body).await.unwrap();
+    let _upload = listener.accept().await.unwrap();
+    // The upload's own socket keeps its state, as when the next window probe is minutes away.
+    let (sentinel, _) = timeout(DEADLINE, listener.accept()).await.unwrap().unwrap();
+    drop_packets(&SockRef::from(&sentinel));
+    assert!(timeout(DEADLINE, read_head(&mut client)).await.unwrap().starts_with("HTTP/1.1 502 "));
 }
 
 async fn read_head(stream: &mut TcpStream) -> String {
