@@ -3,6 +3,7 @@
 use crate::access_log::AccessLog;
 use crate::certificates::{self, Certificates};
 use crate::controller::Controller;
+use crate::handover::Handover;
 use crate::listener::Listener;
 use crate::metrics::Metrics;
 use crate::ports::Ports;
@@ -17,13 +18,16 @@ use clap::Parser;
 use kubus_client::{Bus, Credentials, metrics};
 use kubus_http::ConnectionLimit;
 use kubus_os::open_files;
-use kubus_telemetry::archive::RouteWriter;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+/// How long the connections may stay open after a successor has taken the ports. The same as in ingress-nginx.
+const RETIREMENT_LIMIT: Duration = Duration::from_secs(240);
 
 const EXAMPLES: &str = "\
 Examples:
@@ -69,6 +73,9 @@ struct Arguments {
     /// Store each route's request counts here: archive/usage/routes in the data directory of this host's node agent
     #[arg(long, value_name = "DIR")]
     route_store: Option<PathBuf>,
+    /// Take over the ports of the controller that listens on this Unix socket, and then listen on it; its directory must be private
+    #[arg(long, value_name = "FILE")]
+    handover_socket: Option<PathBuf>,
     /// Maximum concurrent client connections; at the limit, a new connection evicts the one that has been idle longest
     #[arg(long, value_name = "COUNT", default_value_t = kubus_http::DEFAULT_CONNECTION_LIMIT)]
     connections: usize,
@@ -97,10 +104,12 @@ async fn run() -> anyhow::Result<()> {
 
     let log = arguments.access_log.as_deref().map(AccessLog::start).transpose()?;
     let metrics = Arc::new(Metrics::new(log.as_ref().map(|log| log.lost.clone())));
-    if let Some(writer) = arguments.route_store.clone().map(RouteWriter::new) {
+    if let Some(directory) = arguments.route_store.clone() {
         let metrics = metrics.clone();
         let thread = std::thread::Builder::new().name("route-store".to_owned());
-        thread.spawn(move || metrics.traffic.store(writer)).context("cannot start the thread that stores requests")?;
+        thread
+            .spawn(move || metrics.traffic.store(&directory))
+            .context("cannot start the thread that stores requests")?;
     }
     let table = Arc::new(ArcSwap::from_pointee(Table::default()));
     let certificates = Arc::new(Certificates::new(table.clone()).context("cannot create the default TLS certificate")?);
@@ -118,18 +127,39 @@ async fn run() -> anyhow::Result<()> {
     };
     let proxies = TrustedProxies(arguments.proxy_protocol_from.as_slice().into());
     let ports = Ports::new(listener(arguments.http_port, None), listener(arguments.https_port, Some(tls)), proxies);
+    let handover = arguments.handover_socket.as_deref().map(Handover::new).transpose();
+    let handover = handover.context("cannot open the directory of --handover-socket")?;
     let following = async {
         let bus = Bus::connect_renewing(&credentials, &arguments.credentials).await;
         tracing::info!(servers = bus.servers(), "connected to NATS");
         let files = arguments.certificate_store.clone().zip(arguments.certificate_store_key.clone());
         let store = files.map(|(file, key_file)| Store { file, key_file });
-        let controller =
-            Controller { table, certificates, ports, store, redirects_to_https: arguments.front.https_redirect };
-        tokio::join!(controller.run(bus.clone()), metrics::serve(bus, metrics.registry()));
+        let redirects_to_https = arguments.front.https_redirect;
+        let controller = Controller { table, certificates, ports, handover, store, redirects_to_https };
+        // The successor has the same identity, and responds in this one's place.
+        let scrapes = async {
+            tokio::select! {
+                _ = metrics::serve(bus.clone(), metrics.registry()) => {}
+                () = proxy.retired().wait() => {}
+            }
+        };
+        tokio::join!(controller.run(bus.clone()), scrapes);
+    };
+    let retirement = async {
+        proxy.retired().wait().await;
+        let finished = async {
+            // A connection starts its tunnel before it ends.
+            for tasks in [&connections, proxy.tunnels()] {
+                tasks.close();
+                tasks.wait().await;
+            }
+        };
+        _ = tokio::time::timeout(RETIREMENT_LIMIT, finished).await;
     };
     tokio::select! {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
+        () = retirement => {}
         () = following => anyhow::bail!("the NATS connection closed"),
     }
     tracing::info!("stopping");

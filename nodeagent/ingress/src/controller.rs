@@ -3,11 +3,12 @@
 use crate::certificates::Certificates;
 use crate::gateway::status::{self, Context};
 use crate::gateway::{self, Endpoint};
+use crate::handover::{Handover, Successor};
 use crate::ports::Ports;
 use crate::rules::{Compiled, Compiler, Observed};
 use crate::secrets::{self, Secrets};
 use crate::served::{Served, Store};
-use crate::table::{Key, Regexes, Table};
+use crate::table::{Entrance, Key, Regexes, Table};
 use crate::{challenges, cluster, events};
 use arc_swap::ArcSwap;
 use futures::future::OptionFuture;
@@ -25,6 +26,8 @@ use tokio::sync::watch;
 
 /// How long a new table waits for the Secrets that it is the first to need.
 const SECRETS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same while a predecessor serves the requests, so that waiting costs nothing.
+const TAKEOVER_SECRETS_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a port that cannot be opened is tried again.
 const PORT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -33,6 +36,7 @@ pub struct Controller {
     pub table: Arc<ArcSwap<Table>>,
     pub certificates: Arc<Certificates>,
     pub ports: Ports,
+    pub handover: Option<Handover>,
     pub store: Option<Store>,
     pub redirects_to_https: bool,
 }
@@ -86,7 +90,11 @@ impl Controller {
         repeats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                _ = repeats.tick() => {
+                Some(Some(successor)) = OptionFuture::from(self.handover.as_mut().map(Handover::successor)) => {
+                    self.retire(successor).await;
+                    continue;
+                }
+                _ = repeats.tick(), if !self.is_retired() => {
                     outputs.reporter.repeat();
                     continue;
                 }
@@ -125,13 +133,14 @@ impl Controller {
             let new: Vec<Key> = compiled.secrets.difference(&outputs.secrets.borrow()).cloned().collect();
             if !new.is_empty() {
                 outputs.secrets.send_modify(|wanted| wanted.extend(new.iter().cloned()));
+                let has_predecessor = OptionFuture::from(self.handover.as_ref().map(Handover::has_predecessor)).await;
+                let timeout = if has_predecessor == Some(true) { TAKEOVER_SECRETS_TIMEOUT } else { SECRETS_TIMEOUT };
                 let arrival = inputs.secrets.wait_for(|loaded| new.iter().all(|key| loaded.contains_key(key)));
-                drop(tokio::time::timeout(SECRETS_TIMEOUT, arrival).await);
+                drop(tokio::time::timeout(timeout, arrival).await);
                 (compiled, outcome) = compile(&mut inputs.secrets);
             }
             let Compiled { mut table, secrets, problems, served } = compiled;
             table.anywhere.challenges.extend_from_slice(&inputs.challenges.borrow_and_update());
-            outputs.served.send_if_modified(|previous| replace(previous, Arc::new(served)));
             ports = outcome.ports();
             if table.ingresses > 0 {
                 ports.extend(endpoint.ingress_entrances());
@@ -141,12 +150,45 @@ impl Controller {
                 ports.extend(endpoint.ingress_entrances().into_iter().filter(|(_, is_tls)| !is_tls));
             }
             self.table.store(Arc::new(table));
-            self.ports.update(&ports, &observed.services).await;
             outputs.secrets.send_if_modified(|wanted| replace(wanted, secrets));
+            // Its remaining connections need current routes. The ports, files and statuses are the successor's.
+            if self.is_retired() {
+                continue;
+            }
+            self.take_over(&ports).await;
+            self.ports.update(&ports, &observed.services).await;
+            outputs.served.send_if_modified(|previous| replace(previous, Arc::new(served)));
             outputs.reporter.update(problems);
             let context =
                 Context { endpoint: &endpoint, unavailable: &self.ports.unavailable, now: kubus_proto::clock::now() };
             outputs.writes.send_if_modified(|writes| replace(writes, status::writes(&resources, &outcome, &context)));
+        }
+    }
+
+    fn is_retired(&self) -> bool {
+        self.ports.http.proxy.retired().initialized()
+    }
+
+    /// Takes the `wanted` ports from the predecessor, if there is one. It keeps them until that has succeeded.
+    async fn take_over(&mut self, wanted: &BTreeMap<Entrance, bool>) {
+        let Some(handover) = &mut self.handover else { return };
+        loop {
+            match handover.take_over().await {
+                Ok(sockets) => return self.ports.adopt(sockets, wanted),
+                Err(error) => tracing::warn!(%error, "cannot take over the previous controller's ports; retrying"),
+            }
+            tokio::time::sleep(PORT_RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn retire(&mut self, successor: Successor) {
+        match successor.give(&mut self.ports).await {
+            Ok(()) => {
+                tracing::info!("a new controller has the ports; finishing the open connections");
+                self.handover = None;
+                _ = self.ports.http.proxy.retired().set(());
+            }
+            Err(error) => tracing::warn!(%error, "cannot hand the ports to a new controller; keeping them"),
         }
     }
 

@@ -2,8 +2,8 @@
 //! Ingresses and for Gateway API.
 //!
 //! [`cluster`] and [`secrets`] watch the API, [`rules`] builds the routing [`table`], [`listener`] accepts connections,
-//! and [`proxy`] runs each rule's filters and forwards the request. Several controllers can run, and a
-//! restart loses only open connections and the counts of rate limits.
+//! and [`proxy`] runs each rule's filters and forwards the request. Several controllers can run. In a
+//! restart, the new process takes over the ports and the old one finishes its connections.
 #![forbid(unsafe_code)]
 // These macros panic when the log's disk is full or has failed.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
@@ -23,6 +23,7 @@ mod controller;
 mod events;
 mod filters;
 mod gateway;
+mod handover;
 mod headers;
 mod http2;
 pub mod listener;

@@ -7,6 +7,7 @@ use crate::passthrough::Pods;
 use crate::proxy::{Connection, HTTPS_PORT, Peer, Proxy};
 use crate::proxy_protocol::{self, TrustedProxies};
 use crate::{certificates, passthrough};
+use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use k8s_openapi::api::core::v1::Service;
 use kubus_http::{
     Activity, ConnectionLimit, TimeoutSwitch, WriteTimeout, accept, serve_connection, tls_handshake_with,
@@ -19,6 +20,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// Delay after a failed `bind`.
@@ -214,13 +216,33 @@ impl Listener {
     {
         let connections = self.proxy.records().metrics.connections.clone();
         connections.inc();
-        let (stop, proxy, connection) = (self.proxy.stopping().clone(), self.proxy.clone(), Arc::new(connection));
-        let handle = move |request| {
-            let (proxy, connection) = (proxy.clone(), connection.clone());
-            async move { proxy.serve(&connection, request).await }
+        let stop = self.proxy.stopping().child_token();
+        let shared = Arc::new((self.proxy.clone(), connection, stop.clone()));
+        let handle = move |request: Request<_>| {
+            let shared = shared.clone();
+            async move {
+                let (proxy, connection, stop) = &*shared;
+                let version = request.version();
+                let mut response = proxy.serve(connection, request).await;
+                if proxy.retired().initialized() {
+                    close_after(&mut response, version, stop);
+                }
+                response
+            }
         };
         serve_connection(ClientStream::new(stream), address, handle, activity, &self.places, &stop).await;
         connections.dec();
+    }
+}
+
+/// Makes the client use a new connection for its next request. An idle connection is left open instead: its client may
+/// be sending a request just then, and could not tell whether that was processed.
+fn close_after<B>(response: &mut Response<B>, version: Version, stop: &CancellationToken) {
+    if version == Version::HTTP_2 {
+        // This sends GOAWAY, and lets the open streams finish.
+        stop.cancel();
+    } else if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
 }
 

@@ -7,6 +7,8 @@ use crate::table::Route;
 use kubus_telemetry::archive::RouteWriter;
 use kubus_telemetry::{ROUTE_WINDOW_MS, RouteCounts, RouteKey};
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::Path;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -187,7 +189,8 @@ impl Traffic {
     }
 
     /// Stores each window that has requests. It blocks, and never returns.
-    pub fn store(&self, mut writer: RouteWriter) {
+    pub fn store(&self, directory: &Path) {
+        let mut writer = RouteWriter::new(directory.to_owned());
         let mut has_failed = false;
         loop {
             let now_ms = kubus_proto::clock::now().as_millisecond();
@@ -197,7 +200,10 @@ impl Traffic {
             if rows.is_empty() {
                 continue;
             }
+            // During a restart, two controllers append at the same moment. The directory may not exist yet.
+            let turn = File::open(directory).and_then(|directory| directory.lock().map(|()| directory));
             let result = writer.append(now_ms - elapsed_ms, &rows);
+            drop(turn);
             if let Some(error) = result.as_ref().err().filter(|_| !has_failed) {
                 tracing::warn!(%error, "cannot store the counts of requests");
             }

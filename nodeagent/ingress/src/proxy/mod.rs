@@ -42,8 +42,9 @@ use recorded::Recorded;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use upstream::Upstream;
 
 pub(crate) use front::{Front, Visitor};
@@ -149,6 +150,8 @@ struct Inner {
     /// The port in HTTPS redirects.
     tls_port: u16,
     stop: CancellationToken,
+    retired: SetOnce<()>,
+    tunnels: TaskTracker,
 }
 
 impl Proxy {
@@ -177,6 +180,8 @@ impl Proxy {
             front,
             tls_port,
             stop,
+            retired: SetOnce::new(),
+            tunnels: TaskTracker::new(),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -189,6 +194,16 @@ impl Proxy {
     /// Cancelled when the process stops.
     pub fn stopping(&self) -> &CancellationToken {
         &self.inner.stop
+    }
+
+    /// Set when a successor has taken the ports.
+    pub(crate) fn retired(&self) -> &SetOnce<()> {
+        &self.inner.retired
+    }
+
+    /// The upgraded connections, which outlive the tasks that accepted them.
+    pub(crate) fn tunnels(&self) -> &TaskTracker {
+        &self.inner.tunnels
     }
 
     pub(crate) fn workers(&self) -> &Workers {
@@ -227,12 +242,12 @@ impl Proxy {
             wants_hsts: false,
         };
         let mut response = match self.respond(&mut record, &mut exchange, body).await {
-            Ok(response) => proxy_response(&connection.peer, record, client, response, self.stopping()).map(|body| {
-                match exchange.deadline {
+            Ok(response) => {
+                proxy_response(&connection.peer, record, client, response, self).map(|body| match exchange.deadline {
                     Some(deadline) => WithDeadline::new(body, deadline).boxed_unsync(),
                     None => body,
-                }
-            }),
+                })
+            }
             Err(reply) => local_response(record, reply),
         };
         response.headers_mut().entry(header::SERVER).or_insert(HeaderValue::from_static("kubus"));
@@ -373,7 +388,7 @@ fn proxy_response(
     mut record: Record,
     client: OnUpgrade,
     mut response: Response<Body>,
-    stop: &CancellationToken,
+    proxy: &Proxy,
 ) -> Response<Body> {
     record.set_status(response.status().as_u16());
     record.count(Outcome::from_pod(response.status().as_u16()));
@@ -389,8 +404,9 @@ fn proxy_response(
     if let Some(protocol) = protocol {
         headers::upgrade(&mut head.headers, protocol);
     }
-    let (stop, peer) = (stop.clone(), peer.clone());
-    tokio::spawn(async move {
+    let stop = proxy.stopping().clone();
+    let peer = peer.clone();
+    proxy.tunnels().spawn(async move {
         let _permit = peer;
         tokio::select! {
             () = tunnel(client, pod, &mut record) => {}
