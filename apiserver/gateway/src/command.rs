@@ -95,8 +95,10 @@ async fn run(arguments: Arguments, shortcut: ShortcutSlot) -> anyhow::Result<()>
     let serving = Arc::new(ServingCertificate::start(files).context("cannot load or issue the serving certificate")?);
     let tls = tls::configuration(&serving).context("cannot configure TLS")?;
     let mut sockets = Vec::new();
+    // A stand-in serves these ports while this gateway restarts, so that the host keeps the floating address.
+    let is_shared = arguments.listen_floating.is_some();
     for address in arguments.listen {
-        sockets.push(listen::bind(address).await.with_context(|| format!("cannot listen on {address}"))?);
+        sockets.push(listen::bind(address, is_shared).with_context(|| format!("cannot listen on {address}"))?);
         tracing::info!(%address, "listening");
     }
     if let Some(address) = arguments.listen_floating {

@@ -17,24 +17,30 @@ use kubus_proto::{ApiError, Reason};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 /// Connections that the kernel queues before they are accepted.
 const BACKLOG: u32 = 1_024;
 
-/// Binds a listening socket.
-pub async fn bind(address: SocketAddr) -> std::io::Result<TcpListener> {
-    TcpListener::bind(address).await
+/// Binds a listening socket. If `is_shared`, a second gateway of the same user can bind the address too.
+pub fn bind(address: SocketAddr, is_shared: bool) -> std::io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    listen(socket, address, is_shared)
 }
 
-/// Binds an address that the host need not have yet.
+/// Binds an address that the host need not have yet. It is always shared.
 pub(crate) fn bind_floating(address: std::net::SocketAddrV4) -> std::io::Result<TcpListener> {
-    let socket = tokio::net::TcpSocket::new_v4()?;
+    let socket = TcpSocket::new_v4()?;
     nix::sys::socket::setsockopt(&socket, nix::sys::socket::sockopt::IpFreebind, &true)?;
+    listen(socket, address.into(), true)
+}
+
+fn listen(socket: TcpSocket, address: SocketAddr, is_shared: bool) -> std::io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
-    socket.bind(address.into())?;
+    socket.set_reuseport(is_shared)?;
+    socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
