@@ -5,9 +5,8 @@ use super::memory::Memory;
 use crate::config::spec::ClusterSpec;
 use crate::connection::SYSTEM_NAMESPACE;
 use crate::membership::members;
-use crate::processes::control::RESTART_GRACE;
 use crate::processes::process::{self, Process};
-use crate::processes::{apiserver, components};
+use crate::processes::{apiserver, components, control, stand_in};
 use crate::{Home, home};
 use k8s_openapi::api::coordination::v1::Lease;
 use kubus_api::host::control_plane_name;
@@ -41,8 +40,8 @@ pub fn can_stop(id: u64, members: &[Member]) -> bool {
 /// Notes the running processes that `planned` starts differently, or not at all.
 pub fn note(memory: &mut Memory, before: &ClusterSpec, planned: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let wanted = components::all(planned, home)?;
-    for old in components::all(before, home)?.into_iter().filter(|old| !wanted.contains(old)) {
-        memory.restarts.extend(process::running(home, &old.name).map(|id| (old.name, id)));
+    for name in control::outdated(&components::all(before, home)?, &wanted) {
+        memory.restarts.extend(process::running(home, &name).map(|id| (name, id)));
     }
     Ok(())
 }
@@ -77,7 +76,7 @@ impl Restarter {
             }
             // The previous holder may have stopped its API server since the first check.
             if is_safe(session, &name).await? {
-                restart(session, &name, &wanted).await?;
+                stand_in::during(&spec, home, std::slice::from_ref(&name), restart(session, &name, &wanted)).await?;
                 memory.restarts.remove(&name);
             }
         }
@@ -121,7 +120,8 @@ async fn restart(session: &Session, name: &str, wanted: &[Process]) -> anyhow::R
     eprintln!("Restarting {name} with the cluster's settings");
     let home = session.home.clone();
     let names = [name.to_owned()];
-    tokio::task::spawn_blocking(move || process::stop(&home, &names, RESTART_GRACE)).await??;
+    let replacements = wanted.to_vec();
+    tokio::task::spawn_blocking(move || control::make_way(&home, &names, &replacements)).await??;
     let Some(process) = wanted.iter().find(|process| process.name == name) else { return Ok(()) };
     process::start(&session.home, process)?;
     match member_of(name) {

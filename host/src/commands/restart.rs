@@ -9,7 +9,7 @@ use crate::config::spec::ClusterSpec;
 use crate::installation::release;
 use crate::membership::hosts;
 use crate::processes::process::{self, Process};
-use crate::processes::{apiserver, components, configuration, control, supervise};
+use crate::processes::{apiserver, components, configuration, control, handover, stand_in, supervise};
 use crate::progress::step;
 use crate::security::identity;
 use crate::{Home, connection, home, installation};
@@ -84,17 +84,26 @@ pub async fn run(home: &Home) -> anyhow::Result<()> {
     supervise::start_background(home)?;
     let progress = step("Restarting processes");
     let mut restarted = Restarted { home, is_supervised, processes: Vec::new(), changed: Instant::now() };
-    for process in &all {
-        progress.update(&process.name);
-        restart(home, process, is_supervised).await?;
-        restarted.add(process);
-        if let Some(id) = process.name.strip_prefix("apiserver-").and_then(|id| id.parse().ok()) {
-            let serves = async {
-                apiserver::wait_for(home, &connection::connect_within(home, RESTART_TIMEOUT).await?, id).await
-            };
-            restarted.during(serves).await?;
+    let restart_all = async {
+        for process in &all {
+            progress.update(&process.name);
+            restart(home, process, is_supervised).await?;
+            restarted.add(process);
+            if let Some(id) = process.name.strip_prefix("apiserver-").and_then(|id| id.parse().ok()) {
+                let serves = async {
+                    apiserver::wait_for(home, &connection::connect_within(home, RESTART_TIMEOUT).await?, id).await
+                };
+                restarted.during(serves).await?;
+            }
         }
-    }
+        // Last, because a new Ingress controller needs the API, and the other processes do not wait for that.
+        match spec.ingress_name() {
+            Some((name, _)) => restarted.during(handover::wait(home, &name)).await,
+            None => Ok(()),
+        }
+    };
+    let names: Vec<String> = all.iter().map(|process| process.name.clone()).collect();
+    stand_in::during(&spec, home, &names, restart_all).await?;
     if is_upgrade {
         progress.update("checking that they stay up");
         restarted.settle().await?;
@@ -219,17 +228,26 @@ async fn refresh_control_planes(home: &Home) -> anyhow::Result<()> {
 }
 
 async fn restart(home: &Home, process: &Process, is_supervised: bool) -> anyhow::Result<()> {
+    let before = process::running(home, &process.name);
+    let pid_file = || std::fs::read(home.pid(&process.name)).ok();
+    let recorded = pid_file();
+    let is_set_aside = handover::set_aside(home, &process.name)?;
     if !is_supervised {
         process::stop(home, std::slice::from_ref(&process.name), RESTART_TIMEOUT)?;
         return process::start(home, process).map(drop);
     }
-    let before = process::running(home, &process.name);
-    let pid_file = || std::fs::read(home.pid(&process.name)).ok();
-    let recorded = pid_file();
-    process::signal(home, &process.name, Signal::SIGTERM)?;
+    if is_set_aside {
+        supervise::wake(home)?;
+    } else {
+        process::signal(home, &process.name, Signal::SIGTERM)?;
+    }
     let (signalled, mut is_killed) = (Instant::now(), false);
     // The supervisor starts it again. One that exits at once may never be seen running.
-    while process::recorded_pid(home, &process.name).is_none_or(|id| Some(id) == before) && pid_file() == recorded {
+    let is_replaced = || {
+        process::recorded_pid(home, &process.name).is_some_and(|id| Some(id) != before)
+            || pid_file().is_some_and(|file| Some(file) != recorded)
+    };
+    while !is_replaced() {
         if !is_killed && signalled.elapsed() > GRACE && process::running(home, &process.name) == before {
             process::signal(home, &process.name, Signal::SIGKILL)?;
             is_killed = true;

@@ -13,7 +13,7 @@ use crate::health::stalls;
 use crate::processes::configuration::write_configuration;
 use crate::processes::control::{self, RESTART_GRACE, start_all, stop_outdated};
 use crate::processes::process::{self, Process};
-use crate::processes::{components, nat, nats, proxies, startup, supervise};
+use crate::processes::{components, nat, nats, proxies, stand_in, startup, supervise};
 use crate::progress::print_line;
 use crate::security::pki;
 use crate::supervisor::maintenance;
@@ -72,7 +72,14 @@ pub async fn reconfigure(mut request: Request, home: Home) -> anyhow::Result<()>
             if plan.old.awaits_vote {
                 eprintln!("This control plane has not finished joining the cluster; continuing the join");
             }
-            return execute(plan, request, home, held, paused).await;
+            // A foreground supervisor's `execute` does not return.
+            if request.supervise {
+                return execute(plan, request, home, held, paused).await;
+            }
+            let saved = plan.old.clone();
+            let restarted = control::outdated(&components::all(&saved, &home)?, &components::all(&plan.spec, &home)?);
+            let work = Box::pin(execute(plan, request, home.clone(), held, paused));
+            return stand_in::during(&saved, &home, &restarted, work).await;
         }
     }
 }

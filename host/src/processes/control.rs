@@ -2,7 +2,7 @@
 
 use crate::Home;
 use crate::processes::process::{self, Process};
-use crate::processes::{federation, operations};
+use crate::processes::{federation, handover, operations};
 use crate::progress::step;
 use std::time::Duration;
 
@@ -14,13 +14,30 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Grace period for a process that is restarted with new arguments.
 pub const RESTART_GRACE: Duration = Duration::from_secs(5);
 
-/// Stops the processes of `before` that are no longer `wanted`, or are wanted with other arguments. It also stops the
-/// standbys that releases up to 0.2.0 ran on one machine.
+/// Stops the processes `names`. One that `wanted` replaces keeps running if it can hand its ports to the replacement.
+pub fn make_way(home: &Home, names: &[String], wanted: &[Process]) -> anyhow::Result<()> {
+    let mut stopped = Vec::new();
+    for name in names {
+        if wanted.iter().all(|process| process.name != *name) {
+            stopped.extend(handover::predecessors(home, name));
+        } else if handover::set_aside(home, name)? {
+            continue;
+        }
+        stopped.push(name.clone());
+    }
+    process::stop(home, &stopped, RESTART_GRACE)
+}
+
+/// The processes of `before` that are no longer `wanted`, or are wanted with other arguments.
+pub fn outdated(before: &[Process], wanted: &[Process]) -> Vec<String> {
+    before.iter().filter(|old| !wanted.contains(old)).map(|old| old.name.clone()).collect()
+}
+
+/// Makes way for `wanted`. It also stops the standbys that releases up to 0.2.0 ran on one machine.
 pub fn stop_outdated(home: &Home, before: &[Process], wanted: &[Process]) -> anyhow::Result<()> {
-    let outdated = before.iter().filter(|old| !wanted.contains(old)).map(|old| old.name.clone());
     let is_unwanted = |name: &String| wanted.iter().all(|process| process.name != *name);
     let standbys = ["scheduler-2", "controllers-2"].map(str::to_owned).into_iter().filter(is_unwanted);
-    process::stop(home, &outdated.chain(standbys).collect::<Vec<_>>(), RESTART_GRACE)
+    make_way(home, &outdated(before, wanted).into_iter().chain(standbys).collect::<Vec<_>>(), wanted)
 }
 
 /// Starts the processes that are not running.

@@ -24,6 +24,17 @@ pub fn embedded_arguments(spec: &ClusterSpec, home: &Home, id: u64) -> Vec<Strin
     }
 }
 
+/// The gateway that serves the API address as a command of its own, under the name of the process that runs it.
+pub fn at_api_address(spec: &ClusterSpec, home: &Home) -> Option<Process> {
+    spec.api_address()?;
+    let (name, port) = open_gateways(spec).into_iter().next()?;
+    Some(Process {
+        arguments: arguments(spec, home, &name, port),
+        program: binary_path("kubus-gateway"),
+        name: spec.gateway_member().map_or(name, |id| format!("apiserver-{id}")),
+    })
+}
+
 /// None while a restore has brought back revoked access.
 fn open_gateways(spec: &ClusterSpec) -> Vec<(String, u16)> {
     if spec.pending_revocations.is_empty() { spec.gateway_names() } else { Vec::new() }

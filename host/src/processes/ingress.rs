@@ -3,6 +3,7 @@
 use crate::config::ingress::ON_WORKERS;
 use crate::config::spec::ClusterSpec;
 use crate::processes::process::{Process, binary_path};
+use crate::processes::{control, handover};
 use crate::{Home, home};
 use anyhow::Context;
 use jiff::Timestamp;
@@ -14,7 +15,6 @@ use std::time::Duration;
 
 /// How often a worker checks its label.
 const LABEL_INTERVAL: Duration = Duration::from_secs(10);
-const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// The controller's process, if this machine runs one.
 pub fn process(spec: &ClusterSpec, home: &Home) -> Option<Process> {
@@ -26,6 +26,7 @@ pub fn process(spec: &ClusterSpec, home: &Home) -> Option<Process> {
         ("--access-log", home.log(&format!("{name}-access")).display().to_string()),
         ("--certificate-store", certificate_store(home, &name).display().to_string()),
         ("--certificate-store-key", home.pki(&format!("{name}.key")).display().to_string()),
+        ("--handover-socket", handover::socket(home, &name).display().to_string()),
     ];
     let address = spec.network.ingress_address.map(|address| ("--address", address.to_string()));
     let proxies = spec.network.proxy_protocol_from.iter().map(|cidr| ("--proxy-protocol-from", cidr.to_string()));
@@ -88,7 +89,7 @@ async fn apply_label(home: &Home, bus: &Bus, renew_at: &mut Timestamp) -> anyhow
             Some(controller) => _ = crate::processes::process::start(home, &controller)?,
             None => {
                 let store = certificate_store(home, &name);
-                tokio::task::block_in_place(|| crate::processes::process::stop(home, &[name], STOP_GRACE))?;
+                tokio::task::block_in_place(|| control::make_way(home, &[name], &[]))?;
                 // Without the label, this host may not have the sites' keys.
                 crate::home::remove(&store)?;
             }

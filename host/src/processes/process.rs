@@ -236,6 +236,14 @@ fn record_pid(home: &Home, name: &str, id: i32) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Records a running process under another name, so that `name` can be started again.
+pub fn rename(home: &Home, name: &str, new_name: &str) -> anyhow::Result<()> {
+    let _lock = lock_pid_files(home)?;
+    record_pid(home, new_name, running(home, name).with_context(|| format!("{name} has exited"))?)?;
+    forget(home, name);
+    Ok(())
+}
+
 /// Fails with the tail of the log if the process is not running.
 pub fn check(home: &Home, name: &str) -> anyhow::Result<()> {
     match running(home, name) {

@@ -109,6 +109,11 @@ fn end(home: &Home, signal: Signal) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Makes the foreground supervisor look for missing processes now. Only an exit would wake it otherwise.
+pub fn wake(home: &Home) -> anyhow::Result<()> {
+    Ok(process::send(pid(home)?, Signal::SIGCONT)?)
+}
+
 /// The PID of the last foreground supervisor.
 pub fn pid(home: &Home) -> anyhow::Result<i32> {
     let text = std::fs::read_to_string(lock_file(home)).context("cannot read the supervisor's process ID")?;
@@ -195,6 +200,7 @@ pub struct Supervisor {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
     reexec: tokio::signal::unix::Signal,
+    wake: tokio::signal::unix::Signal,
     _lock: Flock<File>,
 }
 
@@ -204,6 +210,7 @@ pub fn register(home: &Home) -> anyhow::Result<Supervisor> {
         terminate: signal(SignalKind::terminate())?,
         interrupt: signal(SignalKind::interrupt())?,
         reexec: signal(SignalKind::user_defined1())?,
+        wake: signal(SignalKind::from_raw(nix::libc::SIGCONT))?,
         _lock: acquire_lock(home)?,
     })
 }
@@ -220,6 +227,7 @@ pub async fn run(home: &Home, mut supervisor: Supervisor, maintenance: BoxFuture
             _ = supervisor.terminate.recv() => break,
             _ = supervisor.interrupt.recv() => break,
             _ = supervisor.reexec.recv() => eprintln!("Cannot execute the new binary; continuing with the old one: {}", reexec(home)),
+            _ = supervisor.wake.recv() => {}
             () = restarter.wait(POLL) => {}
         }
         reap();
