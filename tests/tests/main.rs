@@ -53,6 +53,7 @@ mod recovery;
 mod release_guards;
 mod releases;
 mod rented;
+mod restarts;
 mod rollback;
 mod routing;
 mod scheduling;

@@ -23,6 +23,14 @@ const BROKEN_UPGRADE: &str = r#"
     mkdir /var/bad; cd /var/bad; cp /release/host.sh .
     printf '#!/bin/sh\n[ "$1" != restart ] || { cd /usr/local/bin; : >new; mv new kubus-host; sleep 100; }\necho bad\n' >kubus
     chmod +x kubus; systemd-run --unit upgrade /var/bad/host.sh upgrade"#;
+/// Upgrades while a client opens connections to the Ingress, and prints that client's errors. A 503 counts as served.
+const UPGRADE_WITH_CLIENT: &str = r#"
+    kubus create ingress web '--rule=/*=web:80' >&2
+    request() { curl --silent --show-error --noproxy '*' --max-time 20 --output /dev/null http://127.0.0.1/; }
+    for _ in $(seq 300); do if request; then break; fi; sleep 0.2; done
+    { until [ -e /tmp/upgraded ]; do request 2>&1 || :; done; } &
+    trap ': >/tmp/upgraded; wait' EXIT
+    /release/host.sh upgrade >&2"#;
 
 /// A container that boots as a machine does. Its programs and libraries are this machine's, which it cannot change.
 struct Machine {
@@ -139,7 +147,8 @@ fn systemd_keeps_a_host_running() {
     machine.run(&["systemctl", "kill", "--signal", "KILL", "kubus"]).expect("it is killed");
     machine.wait(&["systemctl", "show", "--property", "NRestarts", "kubus"], |out| out.trim() == "NRestarts=1");
     machine.wait(&nodes, are_ready);
-    machine.run(&["/release/host.sh", "upgrade"]).expect("the same programs again");
+    let errors = machine.run(&["sh", "-ec", UPGRADE_WITH_CLIENT]).expect("the same programs again");
+    assert_eq!(errors.trim(), "", "the Ingress serves throughout");
     machine.wait(&nodes, are_ready);
     let watching = ["sh", "-c", "readlink /proc/$(systemctl show --property MainPID --value kubus)/exe"];
     let program = machine.run(&watching).expect("somebody watches over the processes");
