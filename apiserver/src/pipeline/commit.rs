@@ -81,7 +81,7 @@ impl Api {
         let (mut attempts, mut rounds) = (0, 0);
         while attempts < ATTEMPTS && rounds < ROUNDS_LIMIT {
             for key in &locks[guards.len()..] {
-                guards.push(self.write_locks.lock(key).await);
+                guards.push(self.write_locks.lock(key).await?);
             }
             let state = self.store.state();
             if let Some(changes) = state.committed_changes(&id) {

@@ -1,10 +1,16 @@
 //! Per-key write locks. Writers of one object take turns, so that under contention they make progress instead of
 //! conflicting with each other.
 
+use kubus_os::starvation::stretch;
+use kubus_proto::{ApiError, Reason};
 use kubus_storage::state::Key;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
+
+/// How long a writer waits for its turn. With slow commits, a longer queue would serve only clients that have left.
+const WAIT_LIMIT: Duration = Duration::from_secs(4);
 
 type Lock = Arc<tokio::sync::Mutex<()>>;
 
@@ -20,16 +26,20 @@ pub struct WriteGuard<'a> {
 }
 
 impl WriteLocks {
-    /// Waits for the write lock of `key`.
-    pub async fn lock(&self, key: &Key) -> WriteGuard<'_> {
+    /// Waits for the write lock of `key`, or fails with 429, which clients retry.
+    pub async fn lock(&self, key: &Key) -> Result<WriteGuard<'_>, ApiError> {
         let lock = {
             let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             locks.entry(key.clone()).or_default().clone()
         };
         // Created before the wait, so that a cancelled writer also removes an unused entry.
         let mut guard = WriteGuard { locks: self, key: key.clone(), guard: None };
-        guard.guard = Some(lock.lock_owned().await);
-        guard
+        let Ok(held) = tokio::time::timeout(stretch(WAIT_LIMIT), lock.lock_owned()).await else {
+            let message = "earlier writes to the object or its quota have not finished; please try again";
+            return Err(ApiError { retry_after_seconds: Some(1), ..ApiError::new(Reason::TooManyRequests, message) });
+        };
+        guard.guard = Some(held);
+        Ok(guard)
     }
 }
 
@@ -59,7 +69,7 @@ mod tests {
             .map(|_| {
                 let (locks, inside, key) = (locks.clone(), inside.clone(), key.clone());
                 tokio::spawn(async move {
-                    let _turn = locks.lock(&key).await;
+                    let _turn = locks.lock(&key).await.expect("its turn");
                     assert_eq!(inside.fetch_add(1, std::sync::atomic::Ordering::SeqCst), 0);
                     tokio::task::yield_now().await;
                     inside.fetch_sub(1, std::sync::atomic::Ordering::SeqCst);
@@ -73,6 +83,17 @@ mod tests {
         let other = locks.lock(&Key::new("/pods", "a", "c")).await;
         assert_eq!(locks.0.lock().expect("locks").len(), 1);
         drop(other);
+        assert!(locks.0.lock().expect("locks").is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writer_behind_slow_commits_is_told_to_retry() {
+        let locks = WriteLocks::default();
+        let key = Key::new("/pods", "a", "b");
+        let holder = locks.lock(&key).await.expect("a free lock");
+        let refusal = locks.lock(&key).await.err().expect("a refusal");
+        assert_eq!((refusal.reason, refusal.retry_after_seconds), (Reason::TooManyRequests, Some(1)));
+        drop(holder);
         assert!(locks.0.lock().expect("locks").is_empty());
     }
 }

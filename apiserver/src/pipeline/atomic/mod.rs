@@ -113,7 +113,7 @@ impl Api {
             // locks, because a webhook may write the object itself.
             guards.clear();
             for key in &keys {
-                guards.push(self.write_locks.lock(key).await);
+                guards.push(self.write_locks.lock(key).await?);
             }
         }
         let message = "nothing was applied because of too many conflicting writes to the objects; please try again";

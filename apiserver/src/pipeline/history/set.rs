@@ -126,7 +126,7 @@ impl Api {
             // As in an atomic apply, the locks keep frequent status updates from starving a large set.
             guards.clear();
             for key in &locks {
-                guards.push(self.write_locks.lock(key).await);
+                guards.push(self.write_locks.lock(key).await?);
             }
         }
         Err(contended())
