@@ -149,7 +149,8 @@ impl Dispatcher {
             };
             if let Some(echo) = kubus_client::connection::echo_probe(&payload, dispatcher.api.epoch) {
                 // A leader that is about to be replaced must neither keep nor attract clients.
-                let has_quorum = dispatcher.api.store.barrier().await.is_ok();
+                let store = &dispatcher.api.store;
+                let has_quorum = !store.liveness_table().is_cut_off() && store.barrier().await.is_ok();
                 return Outcome::from(if has_quorum { echo } else { refuse(Reason::ServiceUnavailable, "no quorum") });
             }
             match (ApiRequest::decode(&payload), subscription) {

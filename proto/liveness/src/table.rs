@@ -142,6 +142,13 @@ impl Table {
         self.link(self.observer, target).is_some_and(|link| link.reach == Reach::Silent) && self.relay(target).is_none()
     }
 
+    /// Whether the observer has no way to a quorum. As a leader, it then has only the rest of its lease.
+    pub fn is_cut_off(&self) -> bool {
+        let is_lost = |other: &u64| self.is_down(self.observer, *other) && self.relay(*other).is_none();
+        let lost = self.other_voters(self.observer).filter(is_lost).count();
+        lost > 0 && self.voters.len() - lost <= self.voters.len() / 2
+    }
+
     /// The lowest pressure at which the known voters form a quorum, or else the highest of theirs.
     pub fn quorum_pressure(&self) -> Pressure {
         let mut known: Vec<Pressure> =

@@ -103,6 +103,20 @@ fn relay_is_the_member_with_the_best_links_to_both_ends() {
 }
 
 #[test]
+fn member_is_cut_off_only_without_any_way_to_a_quorum() {
+    let cases: [(u64, Change, bool); 4] = [
+        (1, |_| {}, false),
+        (3, |table| table.kill(2), false),
+        (3, |table| table.cut(1, &[2, 3]), true),
+        (5, |table| table.cut(1, &[2, 3, 4]), false),
+    ];
+    for (size, change, expected) in cases {
+        let table = table(size, change);
+        assert_eq!(table.is_cut_off(), expected, "{table:?}");
+    }
+}
+
+#[test]
 fn no_single_observer_declares_a_member_unready() {
     let isolated: Change = |table| {
         table.cut(1, &[2, 3]);
