@@ -10,9 +10,14 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
-/// How often the clients are listed. It takes a scan of the kernel's table, and each change a write of the Lease.
-const INTERVAL: Duration = Duration::from_secs(2);
+/// How often the host's connections are counted, which is cheap. Listing them scans the kernel's whole hash table.
+const COUNT_INTERVAL: Duration = Duration::from_millis(250);
+/// How often they are listed although their number is the same, since a client may have replaced its connection.
+const LIST_INTERVAL: Duration = Duration::from_secs(2);
+/// Listing takes at most one part in this many of the time.
+const LIST_SHARE: u32 = 30;
 /// The most clients in the Lease. Others wait for their own keepalive.
 const CLIENT_LIMIT: usize = 512;
 /// A state in `/proc/net/tcp`.
@@ -30,20 +35,31 @@ impl Clients {
     /// Keeps the list of this host's clients current. It never returns.
     pub async fn follow(&self, address: SocketAddrV4) -> ! {
         loop {
+            let count = connection_count();
+            let began = Instant::now();
             // A gateway may listen on IPv6 for both families.
             let read =
                 || ["/proc/net/tcp", "/proc/net/tcp6"].map(std::fs::read_to_string).into_iter().flatten().collect();
             let table: String = tokio::task::spawn_blocking(read).await.unwrap_or_default();
-            self.own.send_replace(connected_to(&table, address));
-            tokio::time::sleep(INTERVAL).await;
+            let mut clients = connected_to(&table, address);
+            clients.sort_unstable();
+            let has_clients = !clients.is_empty();
+            self.own.send_if_modified(|known| std::mem::replace(known, clients) != *known);
+            sleep((began.elapsed() * LIST_SHARE).clamp(COUNT_INTERVAL, LIST_INTERVAL)).await;
+            while connection_count() == count && !(has_clients && began.elapsed() >= LIST_INTERVAL) {
+                sleep(COUNT_INTERVAL).await;
+            }
         }
+    }
+
+    /// Changes with [`Clients::list`].
+    pub fn subscribe(&self) -> watch::Receiver<Vec<SocketAddrV4>> {
+        self.own.subscribe()
     }
 
     /// This host's clients, as the Lease lists them.
     pub fn list(&self) -> String {
-        let mut clients: Vec<String> = self.own.borrow().iter().map(ToString::to_string).collect();
-        clients.sort_unstable();
-        clients.join(" ")
+        self.own.borrow().iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
     }
 
     /// Takes over the clients in a Lease that this host acquires.
@@ -68,6 +84,14 @@ impl Clients {
         }
         Ok(())
     }
+}
+
+/// The number of established TCP connections in this network namespace.
+fn connection_count() -> Option<u64> {
+    let counters = std::fs::read_to_string("/proc/net/snmp").ok()?;
+    let mut lines = counters.lines().filter(|line| line.starts_with("Tcp:")).map(str::split_whitespace);
+    let (names, values) = (lines.next()?, lines.next()?);
+    names.zip(values).find(|(name, _)| *name == "CurrEstab")?.1.parse().ok()
 }
 
 /// The peers of the connections at `address` in the kernel's table.
@@ -109,11 +133,12 @@ mod tests {
     #[tokio::test]
     async fn successor_inherits_the_clients_that_the_kernel_lists() -> io::Result<()> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let client = TcpStream::connect(listener.local_addr()?)?;
-        let _accepted = listener.accept()?;
         let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, listener.local_addr()?.port());
         let (holder, successor) = (Clients::default(), Clients::default());
-        let mut listed = holder.own.subscribe();
+        let mut listed = holder.subscribe();
+        let client = TcpStream::connect(listener.local_addr()?)?;
+        let _accepted = listener.accept()?;
+        assert!(connection_count() >= Some(2));
         tokio::select! {
             _ = holder.follow(address) => {}
             _ = listed.changed() => {}

@@ -52,13 +52,17 @@ impl<'a> Election<'a> {
         let probes = watch::Sender::new(Probes::default());
         let rounds = async {
             let mut changes = probes.subscribe();
+            let mut clients = self.clients.subscribe();
             loop {
                 let began = Instant::now();
                 // After a failure, the next round tries again.
                 let is_calm = self.round(&probes, confirmation).await.unwrap_or(false);
                 sleep_until(began + stretch(ALERT_INTERVAL)).await;
-                if is_calm {
-                    _ = tokio::time::timeout_at(began + stretch(INTERVAL).min(HOLD_LIMIT / 4), changes.changed()).await;
+                tokio::select! {
+                    () = sleep_until(began + stretch(INTERVAL).min(HOLD_LIMIT / 4)), if is_calm => {}
+                    _ = changes.changed(), if is_calm => {}
+                    _ = clients.changed(), if is_calm => {}
+                    else => {}
                 }
             }
         };
