@@ -99,6 +99,11 @@ impl Candidate {
         if (is_free || is_better) && !is_unready { Action::Take } else { Action::Stand { complains } }
     }
 
+    /// Whether it takes the address soon, if the table stays as it is.
+    pub fn is_confirming(&self) -> bool {
+        self.handover.is_wanted()
+    }
+
     /// Whether most other control planes cannot reach the holder, at the address or with their heartbeats.
     fn is_lost(&self, table: &Table, holder: u64, complainants: &BTreeSet<u64>) -> bool {
         let complains = |other: u64| !self.is_distrusted && (other == self.id || complainants.contains(&other));

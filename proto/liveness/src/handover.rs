@@ -30,6 +30,10 @@ impl Handover {
         is_confirmed && (fitness == Fitness::Unusable || self.done_at.is_none_or(|at| now >= at + COOL_DOWN))
     }
 
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.wanted_since.is_some()
+    }
+
     /// Starts the cool-down.
     pub fn record_done(&mut self, now: Duration) {
         *self = Self { wanted_since: None, done_at: Some(now) };

@@ -57,9 +57,11 @@ impl<'a> Election<'a> {
                 let began = Instant::now();
                 // After a failure, the next round tries again.
                 let is_calm = self.round(&probes, confirmation).await.unwrap_or(false);
+                // A standby's probes end its pause.
+                let interval = if confirmation.borrow().is_some() { INTERVAL } else { 2 * INTERVAL };
                 sleep_until(began + stretch(ALERT_INTERVAL)).await;
                 tokio::select! {
-                    () = sleep_until(began + stretch(INTERVAL).min(HOLD_LIMIT / 4)), if is_calm => {}
+                    () = sleep_until(began + stretch(interval).min(HOLD_LIMIT / 4)), if is_calm => {}
                     _ = changes.changed(), if is_calm => {}
                     _ = clients.changed(), if is_calm => {}
                     else => {}
@@ -105,7 +107,7 @@ impl<'a> Election<'a> {
             }
             Action::Stand { .. } => {}
         }
-        Ok(is_reachable != Some(false) && !table.is_in_doubt())
+        Ok(is_reachable != Some(false) && !table.is_in_doubt() && !self.candidate.is_confirming())
     }
 
     fn observed(&self, is_reachable: Option<bool>) -> anyhow::Result<Observed> {

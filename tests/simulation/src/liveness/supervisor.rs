@@ -65,11 +65,13 @@ pub async fn run(port: Port, replica: Arc<Replica>, address: Arc<Mutex<Address>>
                 Action::Stand { complains: true } => _ = address.complainants.insert(port.host),
                 Action::Stand { complains: false } => _ = address.complainants.remove(&port.host),
             }
-            is_calm = observed.is_reachable != Some(false) && !table.is_in_doubt();
+            is_calm = observed.is_reachable != Some(false) && !table.is_in_doubt() && !candidate.is_confirming();
         }
         sleep_until(began + stretch(ALERT_INTERVAL)).await;
         if is_calm {
-            _ = tokio::time::timeout_at(began + stretch(INTERVAL).min(HOLD_LIMIT / 4), probed.changed()).await;
+            let interval =
+                if address.lock().expect("the address").holder == port.host { INTERVAL } else { 2 * INTERVAL };
+            _ = tokio::time::timeout_at(began + stretch(interval).min(HOLD_LIMIT / 4), probed.changed()).await;
         }
     }
 }
