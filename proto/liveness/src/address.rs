@@ -4,7 +4,7 @@
 //! probes it, and records a failure on the Lease as a complaint.
 
 use crate::handover::Handover;
-use crate::table::{Fitness, Row, Table};
+use crate::table::Table;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -58,16 +58,6 @@ pub struct Candidate {
     is_distrusted: bool,
 }
 
-fn as_gateway(row: &Row) -> Fitness {
-    if !row.is_ready {
-        Fitness::Unusable
-    } else if row.is_starved {
-        Fitness::Impaired
-    } else {
-        Fitness::Good
-    }
-}
-
 impl Candidate {
     pub fn new(id: u64) -> Self {
         Self { id, handover: Handover::default(), is_distrusted: false }
@@ -110,9 +100,10 @@ impl Candidate {
         table.is_accused(holder, |other| table.is_down(other, holder) || complains(other))
     }
 
+    /// A holder without a row is left to the probes. Its gateway may serve through other members, as during a restart.
     fn is_fitter(&mut self, table: &Table, holder: u64, now: Duration) -> bool {
-        let held = table.as_holder(holder, table.quorum_fitness(holder, as_gateway));
-        let is_outdone = table.is_ready(holder).is_some() && table.quorum_fitness(self.id, as_gateway) < held;
+        let held = table.holder_fitness(holder);
+        let is_outdone = table.rows.contains_key(&holder) && table.quorum_fitness(self.id) < held;
         self.handover.is_due(is_outdone.then_some(held), now)
     }
 }

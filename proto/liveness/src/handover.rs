@@ -3,7 +3,7 @@
 //! Raft replaces only a silent leader. One that is starved, loses packets or cannot store sends just enough heartbeats to
 //! prevent an election, while every write waits for it.
 
-use crate::table::{Fitness, Pressure, Row, Table};
+use crate::table::{Fitness, Table};
 use std::time::Duration;
 
 /// How long another member must be fitter. A fault of all members shows in their rows within this time.
@@ -40,34 +40,20 @@ impl Handover {
     }
 }
 
-fn as_voter(row: &Row) -> Fitness {
-    if row.is_disk_stalled || row.pressure > Pressure::None {
-        Fitness::Unusable
-    } else if row.is_starved {
-        Fitness::Impaired
-    } else {
-        Fitness::Good
-    }
-}
-
 impl Table {
-    /// The fitness of `member`'s role, leaving out an impairment that would follow the role to its next holder.
-    pub(crate) fn as_holder(&self, member: u64, fitness: Fitness) -> Fitness {
+    /// How well `member` fills a role. An impairment that would follow the role to its next holder does not count.
+    pub fn holder_fitness(&self, member: u64) -> Fitness {
+        let fitness = self.quorum_fitness(member);
         let is_busy = self.rows.get(&member).is_some_and(|row| row.is_busy);
         if is_busy && fitness == Fitness::Impaired { Fitness::Good } else { fitness }
-    }
-
-    /// How well `leader` commits.
-    pub fn leader_fitness(&self, leader: u64) -> Fitness {
-        self.as_holder(leader, self.quorum_fitness(leader, as_voter))
     }
 
     /// The voters that would commit best, if that is better than `leader` does. If the fault is that of all, such as a
     /// shared disk that is full, there are none.
     pub fn successors(&self, leader: u64) -> Vec<u64> {
-        let fitness = |voter: u64| self.quorum_fitness(voter, as_voter);
-        let best = self.other_voters(leader).map(fitness).min().filter(|best| *best < self.leader_fitness(leader));
-        self.other_voters(leader).filter(|voter| Some(fitness(*voter)) == best).collect()
+        let best = self.other_voters(leader).map(|voter| self.quorum_fitness(voter)).min();
+        let best = best.filter(|best| *best < self.holder_fitness(leader));
+        self.other_voters(leader).filter(|voter| Some(self.quorum_fitness(*voter)) == best).collect()
     }
 }
 

@@ -42,6 +42,18 @@ pub struct Row {
     pub links: BTreeMap<u64, Link>,
 }
 
+impl Row {
+    fn fitness(&self) -> Fitness {
+        if self.is_disk_stalled || self.pressure > Pressure::None {
+            Fitness::Unusable
+        } else if self.is_starved {
+            Fitness::Impaired
+        } else {
+            Fitness::Good
+        }
+    }
+}
+
 /// How well a member, a link or a quorum does its job, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fitness {
@@ -96,9 +108,9 @@ impl Table {
         }
     }
 
-    /// The fitness of the best quorum that `member` forms over its own links. `of_row` rates each member in it.
-    pub(crate) fn quorum_fitness(&self, member: u64, of_row: impl Fn(&Row) -> Fitness) -> Fitness {
-        let of_member = |id: u64| self.rows.get(&id).map_or(Fitness::Unusable, &of_row);
+    /// The fitness of the best quorum that `member` forms over its own links.
+    pub(crate) fn quorum_fitness(&self, member: u64) -> Fitness {
+        let of_member = |id: u64| self.rows.get(&id).map_or(Fitness::Unusable, Row::fitness);
         let mut others: Vec<Fitness> =
             self.other_voters(member).map(|other| of_member(other).max(self.link_fitness(member, other))).collect();
         others.sort_unstable();

@@ -191,6 +191,23 @@ fn address_is_taken_at_once_only_if_it_is_free_or_most_standbys_miss_it() {
 }
 
 #[test]
+fn address_that_responds_leaves_an_impaired_holder_but_not_one_that_restarts() {
+    let stands = Action::Stand { complains: false };
+    let cases: [(&str, Change, Action); 4] = [
+        ("its API server is down", |table| table.kill(2), stands),
+        ("it has just started", |table| table.row(2).is_ready = false, stands),
+        ("it is starved", |table| table.starve(&[2]), Action::Take),
+        ("all are starved", |table| table.starve(&[1, 2, 3]), stands),
+    ];
+    for (case, change, expected) in cases {
+        let mut candidate = Candidate::new(1);
+        let observed = observed(Holder::Member(2), Some(true), &[]);
+        let actions = [0, 5].map(|second| candidate.step(&table(3, change), &observed, Duration::from_secs(second)));
+        assert_eq!(actions, [stands, expected], "{case}");
+    }
+}
+
+#[test]
 fn former_holder_takes_the_address_on_complaints_only_after_it_has_reached_it() {
     let mut candidate = Candidate::new(1);
     let mut step = |observed| candidate.step(&table(3, |_| {}), &observed, Duration::ZERO);

@@ -47,7 +47,7 @@ pub(super) async fn run(own: u64, raft: Raft, liveness: Arc<Liveness>, leadershi
             handover.record_done(started.elapsed());
         }
         let successors = if *leadership.borrow() { table.successors(own) } else { Vec::new() };
-        let outdone = (!successors.is_empty()).then(|| table.leader_fitness(own));
+        let outdone = (!successors.is_empty()).then(|| table.holder_fitness(own));
         if handover.is_due(outdone, started.elapsed()) {
             let table = table.lines().join("\n");
             tracing::warn!(?successors, "other members are fitter to lead; transferring the leadership{table}");

@@ -82,7 +82,7 @@ impl Kind {
 
     /// Whether a host with this fault must lose the API address.
     pub fn disqualifies_holder(self) -> bool {
-        !self.is_tolerable() && self != Self::FullDisk
+        !self.is_tolerable()
     }
 
     fn words(self) -> (&'static str, Option<u64>) {
