@@ -25,9 +25,13 @@ const BROKEN_UPGRADE: &str = r#"
     chmod +x kubus; systemd-run --unit upgrade /var/bad/host.sh upgrade"#;
 /// Upgrades while a client opens connections to the Ingress, and prints that client's errors. A 503 counts as served.
 const UPGRADE_WITH_CLIENT: &str = r#"
+    # This machine has no Docker, and a host with simulated nodes gets no controller by itself.
+    sed -i 's/^  "ingress": null/  "ingress": {"http": 80, "https": 443}/' /var/lib/kubus/cluster.json
+    kubus up >&2
     kubus create ingress web '--rule=/*=web:80' >&2
     request() { curl --silent --show-error --noproxy '*' --max-time 20 --output /dev/null http://127.0.0.1/; }
     for _ in $(seq 300); do if request; then break; fi; sleep 0.2; done
+    request
     { until [ -e /tmp/upgraded ]; do request 2>&1 || :; done; } &
     trap ': >/tmp/upgraded; wait' EXIT
     /release/host.sh upgrade >&2"#;
