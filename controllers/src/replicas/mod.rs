@@ -48,6 +48,11 @@ pub struct Desired<'a> {
 }
 
 impl Desired<'_> {
+    /// Whether the spec has changed since the last status.
+    fn is_changed(&self) -> bool {
+        self.metadata.generation.unwrap_or(0) != self.status.observed_generation
+    }
+
     fn owner(&self) -> PodOwner<'_> {
         PodOwner { row: self.row, metadata: self.metadata, component: self.component }
     }

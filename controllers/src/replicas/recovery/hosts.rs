@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 /// How long a node must stay Ready before pods are given up for it. A host that flaps faster moves nothing.
 const SETTLE_TIME: SignedDuration = SignedDuration::from_secs(60);
+/// How far the clock that dated a node's condition may be ahead of this one.
+const CLOCK_SKEW_LIMIT: SignedDuration = SignedDuration::from_secs(5);
 /// The prefix of the taints that follow from a node's conditions or a cordon, and so are expected to go.
 const PASSING_TAINTS: &str = "node.kubernetes.io/";
 
@@ -98,6 +100,10 @@ fn state(now: Timestamp, node: &Node) -> Option<State> {
         let evicting_since = taints::evicting_since(node);
         // Ready may change between False and Unknown, while the taint keeps its time.
         return Some(State::Down { since: evicting_since.map_or(since, |time| time.min(since)), evicting_since });
+    }
+    // A clock was wrong or has gone back. Such a time must neither keep spare pods, nor count as a return again and again.
+    if since.duration_since(now) > CLOCK_SKEW_LIMIT {
+        return Some(State::Settled { at: Timestamp::MIN });
     }
     let at = since.checked_add(SETTLE_TIME).unwrap_or(Timestamp::MAX);
     Some(if now < at { State::Settling { ready_since: since } } else { State::Settled { at } })

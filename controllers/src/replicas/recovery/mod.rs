@@ -76,7 +76,8 @@ pub fn plan(now: Timestamp, desired: &Desired<'_>, observed: &Observed<'_>, clai
     let is_displaced = active.iter().any(is_stranded)
         || doubled.is_some_and(|created| around.hosts.iter().any(|host| host.suits && host.was_down_at(created)));
     let mark = match Mark::read(&desired.status.conditions) {
-        Some(mark) => mark,
+        // The clock may have gone back.
+        Some(mark) => Mark { since: mark.since.min(object::time(now).0), ..mark },
         None if is_displaced => Mark::waiting(now),
         None => return recovery,
     };
@@ -171,9 +172,10 @@ fn assign_roles(
     let too_many = roles.replicas.len().saturating_sub(desired.replicas).min(BURST);
     roles.surplus = ranking::take_evenly(&mut roles.replicas, too_many, is_available);
     roles.spares.extend_from_slice(stranded);
-    // A rollout needs the surge for itself.
-    let is_crowded = available >= desired.replicas && around.has_sibling(object::uid(desired.metadata));
-    let spares_limit = if is_crowded { 0 } else { desired.replicas };
+    // A user who scales down expects fewer pods, and a rollout needs the surge for itself.
+    let drops_spares =
+        available >= desired.replicas && (desired.is_changed() || around.has_sibling(object::uid(desired.metadata)));
+    let spares_limit = if drops_spares { 0 } else { desired.replicas };
     roles.surplus.extend(roles.spares.drain(spares_limit.min(roles.spares.len())..));
     roles
 }

@@ -66,11 +66,10 @@ pub(super) struct Spreading<'a> {
 
 impl Spreading<'_> {
     pub fn next(&self, mark: Mark, additional: Option<&Pod>) -> Move {
-        let is_changed = self.desired.metadata.generation.unwrap_or(0) != self.desired.status.observed_generation;
         match (mark.phase, additional) {
             (Phase::Waiting, _) => self.start(mark.since),
             (Phase::Moving, Some(pod)) => self.follow(pod),
-            (Phase::Moving, None) if is_changed => Move::Pause,
+            (Phase::Moving, None) if self.desired.is_changed() => Move::Pause,
             (Phase::Moving, None) => Move::End(Some(Obstacle::NoPod)),
         }
     }
@@ -138,7 +137,9 @@ impl Spreading<'_> {
     }
 
     fn is_calm(&self) -> bool {
-        self.replicas.iter().all(|pod| self.is_proven(pod)) && self.around.is_rolled_out(self.desired)
+        // The additional pod is known by being the newest, so no other may be dated in the future.
+        self.replicas.iter().all(|pod| self.is_proven(pod) && object::created(&pod.metadata) < self.now)
+            && self.around.is_rolled_out(self.desired)
     }
 
     /// Whether every disruption budget of the set's pods is up to date and passes `test`.

@@ -168,3 +168,27 @@ fn scaling_to_zero_deletes_the_stranded_pod() {
     world.run(15);
     assert!(world.names().is_empty() && !world.is_marked());
 }
+
+#[test]
+fn scaling_down_after_a_return_keeps_no_spare_pod() {
+    let mut world = World::new(2, 4, json!({}));
+    world.fail("n2");
+    world.run(20);
+    world.restore("n2");
+    world.run(5);
+    world.change(json!({"replicas": 2}));
+    world.run(1);
+    assert_eq!((world.names().len(), world.ready()), (2, 2));
+}
+
+#[test]
+fn clock_that_goes_back_keeps_no_spare_pod() {
+    let mut world = World::new(2, 2, json!({}));
+    world.fail("n2");
+    world.run(20);
+    world.restore("n2");
+    world.run(5);
+    world.cluster.api.0.lock().expect("lock").second -= 1_000;
+    world.run(15);
+    assert_eq!((world.spread(), world.take_creations(), world.is_marked()), (vec![1, 1], 1, false));
+}
