@@ -22,6 +22,9 @@ use tokio::time::sleep;
 
 /// A late pod is awaited for this long, so that the report shows a narrow miss as one.
 const POD_OVERTIME: Duration = Duration::from_secs(10);
+/// The age of the watches when a fault hits the holder of the API address. The holder may take this long to list a
+/// connection, and its successor resets only those that are listed.
+const WATCH_AGE: Duration = Duration::from_secs(2);
 const STATUS_TIMEOUT_S: &str = "30";
 /// Commands that lose data, and that no fault of a running host calls for.
 const DESTRUCTIVE: [&str; 3] = ["kubus recover", "kubus member remove", "kubus delete node"];
@@ -45,6 +48,9 @@ pub(super) async fn run(
     let scope = Scope::new(scenario, &roles);
     let clients = ApiClients::start(site, &scope).await?;
     eventually(async || clients.have_progressed(workload_began).then_some(()).context("HTTPS clients fail")).await?;
+    if scope.hit.contains(&roles.address_holder) {
+        sleep(WATCH_AGE).await;
+    }
     let pods = site.get(PODS).await?;
     let requests = Requests::start(site, &scope).await?;
 
