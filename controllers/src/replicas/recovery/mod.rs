@@ -107,7 +107,10 @@ pub fn plan(now: Timestamp, desired: &Desired<'_>, observed: &Observed<'_>, clai
     }
 
     let is_at_size = roles.spares.is_empty() && roles.surplus.is_empty() && roles.replicas.len() == desired.replicas;
-    let spreading = Spreading { now, desired, around, replicas: &roles.replicas, is_at_size };
+    // One on a dead node never ends, and must not hold up the others.
+    let is_ending = |pod: &Arc<Pod>| object::is_deleting(&pod.metadata) && !around.is_doubtful(pod);
+    let has_ending_pod = !going.is_empty() || claimed.iter().any(is_ending);
+    let spreading = Spreading { now, desired, around, replicas: &roles.replicas, is_at_size, has_ending_pod };
     let next = if is_current { spreading.next(mark, additional.as_deref()) } else { Move::Wait };
     let awaits_host = doubled.is_some() && around.hosts.iter().any(|host| host.is_awaited(mark.since));
     let is_needed = awaits_host || !roles.spares.is_empty() || !roles.surplus.is_empty();

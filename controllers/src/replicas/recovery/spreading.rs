@@ -62,6 +62,8 @@ pub(super) struct Spreading<'a> {
     pub replicas: &'a [Arc<Pod>],
     /// Whether these are as many as wanted, and there are no others.
     pub is_at_size: bool,
+    /// Whether a deleted pod still holds its share of a quota and of its node.
+    pub has_ending_pod: bool,
 }
 
 impl Spreading<'_> {
@@ -90,7 +92,7 @@ impl Spreading<'_> {
             Move::End(None)
         } else if !self.around.may_surge() {
             Move::End(Some(Obstacle::NoSurge))
-        } else if !self.is_calm() || !self.all_budgets(is_met) {
+        } else if self.has_ending_pod || !self.is_calm() || !self.all_budgets(is_met) {
             Move::Wait
         } else if targets.iter().any(|target| self.has_room(target)) {
             Move::Start

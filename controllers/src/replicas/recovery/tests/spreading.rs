@@ -36,6 +36,18 @@ fn replicas_spread_out_with_one_additional_pod_at_a_time() {
 }
 
 #[test]
+fn next_move_waits_until_the_moved_pod_has_freed_its_quota() {
+    let mut world = World::new(2, 6, json!({}));
+    world.lose("n2");
+    world.restore("n2");
+    for _ in 0..150 {
+        world.run(1);
+        assert!(world.cluster.list(&pod::ROW).len() <= 7, "terminating pods count too");
+    }
+    assert_eq!(world.spread(), [3, 3]);
+}
+
+#[test]
 fn pods_of_a_rollout_during_the_outage_spread_out() {
     let mut world = World::new(2, 2, json!({}));
     world.lose("n2");
