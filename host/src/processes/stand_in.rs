@@ -3,13 +3,15 @@
 //! Without it, the host would give up the API address. Moving that breaks every connection to it, also those of the
 //! Ingress controller. The stand-in reaches the other hosts' API servers over NATS.
 
-use crate::Home;
 use crate::config::spec::ClusterSpec;
 use crate::membership::link::{self, Outcome};
 use crate::processes::control::RESTART_GRACE;
 use crate::processes::gateway;
 use crate::processes::process::{self, Process};
+use crate::{Home, file_lock};
 use anyhow::ensure;
+use nix::fcntl::Flock;
+use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};
 
@@ -28,6 +30,7 @@ pub async fn during<T>(
     let replaced = gateway::at_api_address(spec, home);
     let replaced = replaced.filter(|own| restarted.contains(&own.name) && process::running(home, &own.name).is_some());
     let Some(replaced) = replaced else { return work.await };
+    let _lock = try_lock(home);
     // A restart may be what repairs this host, so it must not depend on the stand-in.
     if let Err(error) = start(home, Process { name: NAME.to_owned(), ..replaced }).await {
         eprintln!("Warning: the API address may move to another host, which breaks its connections: {error:#}");
@@ -35,6 +38,21 @@ pub async fn during<T>(
     let result = work.await;
     let stopped = stop(home).await;
     result.and_then(|value| stopped.map(|()| value))
+}
+
+/// Stops the stand-in of a command that was interrupted.
+pub async fn stop_abandoned(home: &Home) -> anyhow::Result<()> {
+    if process::running(home, NAME).is_some()
+        && let Some(_lock) = try_lock(home)
+    {
+        stop(home).await?;
+    }
+    Ok(())
+}
+
+/// Held while the stand-in is needed.
+fn try_lock(home: &Home) -> Option<Flock<File>> {
+    file_lock::try_lock(&home.run_directory().join(format!("{NAME}.lock")))
 }
 
 async fn start(home: &Home, mut stand_in: Process) -> anyhow::Result<()> {

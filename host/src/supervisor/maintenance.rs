@@ -4,7 +4,7 @@
 use crate::config::spec::ClusterSpec;
 use crate::health::network;
 use crate::membership::{api_address, hosts};
-use crate::processes::{configuration, logs, manifests, nat, operations, process};
+use crate::processes::{configuration, logs, manifests, nat, operations, process, stand_in};
 use crate::security::credentials;
 use crate::supervisor::{hub, role};
 use crate::{Home, cluster_settings, home, installation, remote};
@@ -115,6 +115,7 @@ async fn repeat(home: &Home) {
             ("rotate logs", rotated.map_err(Into::into)),
             ("follow the host's address", addressed),
             ("renew credentials", renewed),
+            ("stop the stand-in gateway", stand_in::stop_abandoned(home).await),
             ("apply revocations", followed.unwrap_or_else(|timeout| Err(timeout.into()))),
         ];
         let errors: Vec<String> = results
