@@ -46,6 +46,9 @@ fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
         holders[0]
     };
     let first = holder("");
+    let status = testbed.hosts[0].kubus(&["status"]).unwrap();
+    assert!(status.contains(&format!("API address {address}: on {}", first.address)), "{status}");
+    assert!(status.contains("FROM   SCORE   STATE"), "{status}");
     // Without the other two, the holder cannot renew its Lease, as when they are overloaded.
     let count =
         |log: std::path::PathBuf, text: &str| std::fs::read_to_string(log).unwrap_or_default().matches(text).count();
@@ -103,4 +106,24 @@ fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
     testbed.wait("all members", || Ok(testbed.kubus(&["member", "list"])?.matches("Healthy").count() == 3)).unwrap();
     third.signal(&format!("apiserver-{id}"), Signal::SIGSTOP).unwrap();
     holder(&third.name);
+}
+
+#[test]
+fn status_fails_while_no_host_serves_the_api_address() {
+    let size = Size { control_planes: 3, ..Size::default() };
+    let testbed = Testbed::up(size, program("kubus").parent().unwrap()).unwrap();
+    let [a, b, c, _] = testbed.hosts[0].address.octets();
+    let address = format!("{a}.{b}.{c}.100");
+    testbed.hosts[0].kubus(&["up", "--api-address", &address]).unwrap();
+    let is_named = |host: &Host| host.kubus(&["status"]).is_ok_and(|status| status.contains(&address));
+    testbed.wait("the address on every host", || Ok(testbed.hosts.iter().all(is_named))).unwrap();
+
+    for host in &testbed.hosts {
+        testbed::drop_incoming(host, &format!("ip daddr {address}")).unwrap();
+    }
+    let is_reported = |host: &Host| {
+        let problem = format!("the API address {address}:6443 does not respond");
+        host.kubus(&["status"]).is_err_and(|error| format!("{error:#}").contains(&problem))
+    };
+    testbed.wait("the problem on every host", || Ok(testbed.hosts.iter().all(is_reported))).unwrap();
 }

@@ -4,7 +4,7 @@
 use super::findings::{Scope, Store};
 use super::{acme, agreement, clocks, network, quota, stalls, status};
 use crate::config::spec::ClusterSpec;
-use crate::membership::members;
+use crate::membership::{api_address, members};
 use crate::processes::manifests;
 use crate::progress::silently;
 use crate::{Home, connection};
@@ -151,7 +151,9 @@ async fn check_cluster<F: Future<Output = Vec<String>>>(
     // The links to an unreachable member would repeat its problem.
     if is_due("links") && !spec.is_on_one_machine() && members.iter().all(|member| member.health != Health::Unreachable)
     {
-        checks.extend(failed("links", "LinkBroken", network::among_members(spec, home, bus).await));
+        let mut broken = network::among_members(spec, home, bus).await;
+        broken.extend(api_address::status(spec, bus).await);
+        checks.extend(failed("links", "LinkBroken", broken));
     }
     if is_due("backups") {
         checks.extend(failed("backups", "DataAtRisk", check_backups(spec.clone(), bus.clone()).await));

@@ -2,8 +2,8 @@
 
 use crate::config::spec::ClusterSpec;
 use crate::health::{agreement, network, quota, stalls, tunnels};
-use crate::membership::members;
 use crate::membership::survey::{self, Ports};
+use crate::membership::{api_address, members};
 use crate::processes::{components, operations, process, supervise};
 use crate::progress::print_line;
 use crate::security::identity;
@@ -81,6 +81,7 @@ impl Status {
             // Without a leader, each read would wait for its deadline.
             let connected = connected.ok().filter(|_| has_leader);
             if let Some((members, bus)) = &connected {
+                problems.extend(api_address::status(&spec, bus).await);
                 problems.extend(super::checker::problems(bus).await);
                 match list_nodes(bus).await {
                     Ok(list) => {

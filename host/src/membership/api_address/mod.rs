@@ -6,8 +6,10 @@ mod holder;
 mod interface;
 mod lease;
 mod probe;
+mod status;
 
 pub use probe::{check_unused, is_neighbor, wait_until_unused};
+pub use status::status;
 
 use crate::Home;
 use crate::config::spec::ClusterSpec;
