@@ -4,7 +4,7 @@
 //! probes it, and records a failure on the Lease as a complaint.
 
 use crate::handover::Handover;
-use crate::table::Table;
+use crate::table::{Fitness, Table};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -77,14 +77,16 @@ impl Candidate {
         self.is_distrusted &= observed.is_reachable != Some(true);
         let is_unready = table.is_ready(self.id) == Some(false);
         let complains = observed.is_reachable == Some(false);
-        let is_free = observed.holder == Holder::Nobody || observed.unchanged >= EXPIRY;
+        let is_removed = holder.is_some_and(|id| table.members.contains(&self.id) && !table.members.contains(&id));
+        let is_free = observed.holder == Holder::Nobody || is_removed || observed.unchanged >= EXPIRY;
         let is_better = match holder {
             Some(holder) => {
                 // Both run in every step, since the second keeps time.
                 let is_lost = complains && self.is_lost(table, holder, &observed.complainants);
                 self.is_fitter(table, holder, now) || is_lost
             }
-            None => complains && !self.is_distrusted,
+            // A host may learn of a new member a little after that has taken the address.
+            None => self.handover.is_due(Some(Fitness::Impaired), now),
         };
         if (is_free || is_better) && !is_unready { Action::Take } else { Action::Stand { complains } }
     }

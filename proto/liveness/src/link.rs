@@ -24,7 +24,7 @@ pub struct Link {
     pub reach: Reach,
     /// Of the last response.
     pub round_trip_ms: u32,
-    /// How many of the last 16 heartbeats have stalled.
+    /// How many of the last 32 heartbeats have stalled.
     pub stalls: u32,
 }
 
@@ -39,7 +39,7 @@ impl Link {
 pub struct LinkHistory {
     round_trip: Option<Duration>,
     /// One bit for each heartbeat, the newest lowest.
-    stalled: u16,
+    stalled: u32,
 }
 
 impl LinkHistory {
@@ -47,7 +47,7 @@ impl LinkHistory {
     pub fn record(&mut self, reach: Reach, elapsed: Duration) -> Link {
         let has_stalled = self.round_trip.is_some_and(|before| elapsed > before + STALL);
         // An outage is no loss, so a link that returns starts with a clean record.
-        self.stalled = self.stalled << 1 | u16::from(has_stalled && reach == Reach::Responds);
+        self.stalled = self.stalled << 1 | u32::from(has_stalled && reach == Reach::Responds);
         if reach == Reach::Responds {
             self.round_trip = Some(elapsed);
         }
@@ -67,7 +67,7 @@ mod tests {
             ("a link that fills up", &[1, 200, 250, 220, 240], 1),
             ("a pause", &[1, 1_400, 1, 1], 1),
             ("loss", &[1, 210, 1, 1, 620, 1, 205], 3),
-            ("loss that has ended", &[&[1, 210, 1, 620][..], &[1; 16]].concat(), 0),
+            ("loss that has ended", &[&[1, 210, 1, 620][..], &[1; 32]].concat(), 0),
         ] {
             let mut history = LinkHistory::default();
             let links = round_trips_ms.iter().map(|ms| history.record(Reach::Responds, Duration::from_millis(*ms)));

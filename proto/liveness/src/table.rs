@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A link loses packets if its two ends count this many stalls together. One pause of a host counts twice.
-const LOSSY_STALLS: u32 = 4;
+const LOSSY_STALLS: u32 = 5;
 
 /// How short of space a store is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -38,7 +38,7 @@ impl Table {
     }
 
     fn lose_packets(&mut self, member: u64, others: &[u64]) {
-        self.change_links(member, others, |link| link.stalls = 2);
+        self.change_links(member, others, |link| link.stalls = 3);
     }
 
     fn kill(&mut self, member: u64) {
@@ -183,7 +183,7 @@ fn address_is_taken_at_once_only_if_it_is_free_or_most_standbys_miss_it() {
         ("one broken link", |table| table.cut(1, &[2]), observed(second, Some(false), &[]), stands(true)),
         ("a firewall", |_| {}, observed(second, Some(false), &[3]), Action::Take),
         ("only the other misses it", |_| {}, observed(second, Some(true), &[3]), stands(false)),
-        ("a former member", |_| {}, observed(Holder::Stranger, Some(false), &[]), Action::Take),
+        ("a removed member", |_| {}, observed(Holder::Member(4), Some(true), &[]), Action::Take),
     ];
     for (case, change, observed, expected) in cases {
         assert_eq!(Candidate::new(1).step(&table(3, change), &observed, Duration::ZERO), expected, "{case}");
@@ -205,6 +205,14 @@ fn address_that_responds_leaves_an_impaired_holder_but_not_one_that_restarts() {
         let actions = [0, 5].map(|second| candidate.step(&table(3, change), &observed, Duration::from_secs(second)));
         assert_eq!(actions, [stands, expected], "{case}");
     }
+}
+
+#[test]
+fn address_leaves_a_host_that_stays_unknown_although_it_responds() {
+    let mut candidate = Candidate::new(1);
+    let observed = observed(Holder::Stranger, Some(true), &[]);
+    let actions = [0, 5].map(|second| candidate.step(&table(3, |_| {}), &observed, Duration::from_secs(second)));
+    assert_eq!(actions, [Action::Stand { complains: false }, Action::Take]);
 }
 
 #[test]
