@@ -190,6 +190,7 @@ async fn ready_after(cluster: &Cluster, seconds: f32) -> BTreeSet<u64> {
 
 #[test]
 fn a_leader_whose_disk_hangs_transfers_leadership_and_is_unhealthy() {
+    log();
     simulate(0, async {
         let cluster = bootstrapped(0).await;
         let hung = cluster.leader().expect("a leader");
@@ -261,6 +262,7 @@ fn a_change_that_was_left_half_made_is_completed() {
 /// leave the cluster without a leader for over a minute after a power failure.
 #[test]
 fn slow_disks_elect_a_leader() {
+    log();
     for (commit_ms, timeout_s) in [(100, 2), (200, 4), (400, 8)] {
         for seed in 0..5 {
             simulate(seed, async {

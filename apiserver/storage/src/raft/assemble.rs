@@ -92,7 +92,7 @@ impl Components {
         let server = Arc::new(Server::new(
             reporter.clone(),
             peers.clone(),
-            keyring.clone(),
+            &log,
             leader_contact,
             vote_delay,
             heartbeats.clone(),
@@ -103,7 +103,7 @@ impl Components {
             spawn(Leadership { sender, leading, term }.run(raft.clone(), position.clone())),
             spawn(publisher.run(inbox)),
             spawn(readiness.clone().check_reads(raft.clone(), barrier.clone(), position.clone())),
-            spawn(readiness.clone().check_writes(log.clone())),
+            spawn(readiness.clone().check_writes(log.clone(), peers.liveness.clone())),
             spawn(compact::run(raft.clone(), log, shared.clone(), budget.clone())),
             spawn(heartbeats.run(raft.clone())),
             spawn(own_row::run(reporter, peers.clone(), budget.clone())),

@@ -150,6 +150,15 @@ pub(super) fn disown_early_vote(received: &mut Vote, requested: &Vote) {
     }
 }
 
+/// Whether the candidate that got this member's last vote may still win. A member that took no part, for example because it
+/// has just started, must not get a pre-vote meanwhile: its election would depose the winner before that sends a heartbeat.
+pub(super) fn is_election_running(vote_write: VoteWrite) -> bool {
+    match vote_write {
+        VoteWrite::InProgress => true,
+        VoteWrite::Finished { at, took } => at.elapsed() < took.min(SLOWEST_COMMIT) * ELECTION_WRITES,
+    }
+}
+
 /// Returns once the candidate that got this member's last vote has had time to win. A new election would take its votes
 /// away.
 async fn wait_out_election(vote_write: &mut watch::Receiver<VoteWrite>) {

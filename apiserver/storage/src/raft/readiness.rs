@@ -3,6 +3,7 @@
 
 use super::barrier::Barrier;
 use super::campaign::{self, SLOWEST_COMMIT};
+use super::liveness::Liveness;
 use super::log::{Log, VoteWrite};
 use super::state_machine::Position;
 use super::types::Raft;
@@ -35,7 +36,7 @@ impl Readiness {
     }
 
     /// Whether a write does not finish.
-    pub fn is_stalled(&self) -> bool {
+    fn is_stalled(&self) -> bool {
         self.is_stalled.load(Ordering::Relaxed)
     }
 
@@ -78,7 +79,7 @@ impl Readiness {
     }
 
     /// Watches for a write of the log or the vote that does not finish.
-    pub async fn check_writes(self: Arc<Self>, log: Log) {
+    pub async fn check_writes(self: Arc<Self>, log: Log, liveness: Arc<Liveness>) {
         let (mut before, mut checks, mut vote) = (None, 0, log.vote_write());
         loop {
             if checks == 0 && before.is_none() && !matches!(*vote.borrow(), VoteWrite::InProgress) {
@@ -98,6 +99,8 @@ impl Readiness {
                 (true, false) => tracing::info!("this member can store again"),
                 _ => {}
             }
+            // A handover takes the other half of the time to confirm it.
+            liveness.set_disk_stalled(checks >= STALL_CHECKS / 2);
         }
     }
 }

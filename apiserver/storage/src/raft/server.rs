@@ -1,16 +1,16 @@
 //! The server side of Raft RPCs.
 
-use super::barrier;
 use super::bulk::Collector;
 use super::health::Reporter;
 use super::liveness::heartbeat::{self, Heartbeats};
+use super::log::{Log, VoteWrite};
 use super::messages::{self, AppendResponse};
 use super::network::Peers;
 use super::rollback::{self, RollbackGuard};
 use super::transfer::{Receiver, SNAPSHOT_STEP};
 use super::types::{Raft, Vote};
 use super::wire::{Message, rpc};
-use crate::encryption::Keyring;
+use super::{barrier, campaign};
 use crate::quota::Budget;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -34,6 +34,7 @@ pub struct Server {
     leader_contact: watch::Sender<Instant>,
     /// Vote requests are rejected until this time.
     no_votes_until: Instant,
+    vote_write: watch::Receiver<VoteWrite>,
     heartbeats: Heartbeats,
     reporter: Reporter,
     peers: Peers,
@@ -49,7 +50,7 @@ impl Server {
     pub(super) fn new(
         reporter: Reporter,
         peers: Peers,
-        keyring: Arc<Keyring>,
+        log: &Log,
         leader_contact: watch::Sender<Instant>,
         vote_delay: Duration,
         heartbeats: Heartbeats,
@@ -57,7 +58,8 @@ impl Server {
     ) -> Self {
         let (raft, disk) = (reporter.raft.clone(), reporter.disk.clone());
         Self {
-            snapshots: Receiver::new(raft.clone(), reporter.shared.clone(), disk, keyring),
+            snapshots: Receiver::new(raft.clone(), reporter.shared.clone(), disk, peers.keyring.clone()),
+            vote_write: log.vote_write(),
             raft,
             heartbeats,
             reporter,
@@ -126,6 +128,9 @@ impl Server {
             )),
             rpc::APPEND => encode(self.append(message).await),
             rpc::VOTE => encode(self.vote(message).await),
+            rpc::PRE_VOTE if campaign::is_election_running(*self.vote_write.borrow()) => {
+                encode::<()>(Err("this replica has just voted in another election".to_owned()))
+            }
             rpc::PRE_VOTE => match self.vote_request(message).await {
                 Ok(request) => encode(self.raft.pre_vote(request).await.map_err(text)),
                 Err(error) => encode::<()>(Err(error)),

@@ -66,6 +66,12 @@ impl Liveness {
         self.lock().own.nats_server = url;
     }
 
+    pub(super) fn set_disk_stalled(&self, is_stalled: bool) {
+        if self.lock().own.is_disk_stalled != is_stalled {
+            self.update(|observations| observations.own.is_disk_stalled = is_stalled);
+        }
+    }
+
     fn set_membership(&self, members: BTreeSet<u64>, voters: BTreeSet<u64>) {
         self.update(|observations| {
             observations.own.links.retain(|id, _| members.contains(id));

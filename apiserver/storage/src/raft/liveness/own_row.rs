@@ -26,7 +26,6 @@ pub async fn run(reporter: Reporter, peers: Peers, budget: Arc<Budget>) {
             let own = &mut observations.own;
             own.pressure = pressure;
             own.is_ready = is_ready;
-            own.is_disk_stalled = readiness.is_stalled();
             own.is_busy = is_busy;
         });
         let table = peers.liveness.table();
