@@ -2,8 +2,9 @@
 
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
-/// Heartbeat interval, in milliseconds. It is half of the time for which a leader serves reads without a quorum's response.
-pub const HEARTBEAT_MS: u64 = 200;
+/// Heartbeat interval, in milliseconds. A heartbeat may wait that long for the one before, so it renews the lease only if
+/// the round trip is shorter than the rest of the lease.
+pub const HEARTBEAT_MS: u64 = 150;
 /// The leader lease in milliseconds: no member votes for another candidate this soon after hearing from the leader. It
 /// prevents needless elections on a busy machine.
 pub const LEASE_MS: u64 = 800;

@@ -38,7 +38,7 @@ use std::time::Duration;
 const APPEND: Hedge = Hedge { interval: Duration::from_millis(600), copies: 3 };
 /// openraft sends no heartbeat while one is pending, so the copies keep up the rhythm. It dates the lease from before
 /// the first copy, so the response to any of them is safe to use.
-const HEARTBEAT: Hedge = Hedge { interval: Duration::from_millis(HEARTBEAT_MS), copies: 4 };
+const HEARTBEAT: Hedge = Hedge { interval: Duration::from_millis(HEARTBEAT_MS), copies: 6 };
 /// openraft counts a vote that comes after its own timeout, as those of starved hosts do, if the election still runs.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(3);
 
