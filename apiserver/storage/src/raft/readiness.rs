@@ -67,7 +67,8 @@ impl Readiness {
             let leader = raft.metrics().borrow_watched().current_leader;
             if let Some(leader) = leader.filter(|_| has_read) {
                 *self.last_read.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), leader));
-                let due = Instant::now() + stretch(2 * INTERVAL);
+                // The grace shrinks to its usual length as soon as a starvation ends.
+                let due = Instant::now() + stretch(2 * INTERVAL).min(READ_GRACE / 2);
                 // An only member cannot lose its quorum.
                 _ = tokio::time::timeout(READ_GRACE / 2, campaign::wait_for_peers(&raft)).await;
                 tokio::time::sleep_until(due).await;

@@ -72,7 +72,7 @@ impl State {
         let loss =
             self.faults_of(to).find_map(|kind| if let Kind::Lossy(percent) = kind { Some(percent) } else { None });
         let mut delay = Duration::ZERO;
-        while loss.is_some_and(|percent| random() % 100 < percent) {
+        while self.now + delay < self.faults_until && loss.is_some_and(|percent| random() % 100 < percent) {
             delay = delay * 2 + RETRANSMISSION;
         }
         delay

@@ -3,7 +3,7 @@
 use crate::quota::Budget;
 use crate::raft::health::Reporter;
 use crate::raft::network::Peers;
-use kubus_liveness::{INTERVAL, Pressure};
+use kubus_liveness::{INTERVAL, Pressure, SILENCE};
 use kubus_os::starvation::{self, stretch};
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub async fn run(reporter: Reporter, peers: Peers, budget: Arc<Budget>) {
         });
         let table = peers.liveness.table();
         budget.report(table.quorum_pressure(), !table.members.is_empty(), *leadership.borrow(), &shared.state.load());
-        let due = Instant::now() + stretch(INTERVAL);
+        let due = Instant::now() + stretch(INTERVAL).min(SILENCE);
         if table.members.len() == 1 && is_ready && pressure == Pressure::None {
             _ = timeout(IDLE_INTERVAL, position.changed()).await;
         }
