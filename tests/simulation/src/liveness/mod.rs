@@ -17,8 +17,6 @@ use world::{Decisions, World};
 /// Long enough for the slowest decision, which is that about the address on a stalled disk.
 const FAULT_DURATION: Duration = Duration::from_secs(16);
 const HEALED_DURATION: Duration = Duration::from_secs(8);
-/// How long a member stays ready without a linearizable read.
-const READ_GRACE: Duration = Duration::from_secs(5);
 /// The pairs that the suite tries.
 const SAMPLED_PAIRS: u64 = 40;
 
@@ -101,9 +99,10 @@ impl Case {
         violations.extend(leader.map(|problem| format!("the leadership {problem}")));
         let holder = self.misplacement(&during.holders, Kind::disqualifies_holder);
         violations.extend(holder.map(|problem| format!("the address {problem}")));
-        // After so long without a working leader, no member is ready.
-        let is_served = during.gap < READ_GRACE;
-        if is_served && during.ever_unready.union(&after.ever_unready).any(|member| !self.is_affected(*member)) {
+        // A member is ready by its reads, which cross the leader's link.
+        let is_lossy = |fault: &Fault| matches!(fault.kind, Kind::Lossy(10..)) && during.leaders.contains(&fault.host);
+        let is_healthy = |member: &u64| !self.is_affected(*member) && !self.faults.iter().any(is_lossy);
+        if during.ever_unready.union(&after.ever_unready).any(is_healthy) {
             violations.push("a healthy member is unready".to_owned());
         }
         let has_left_healthy_host = |holders: &[u64]| holders.len() > 1 && !self.is_affected(holders[0]);

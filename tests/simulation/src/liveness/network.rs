@@ -12,6 +12,8 @@ use tokio::sync::{mpsc, oneshot};
 
 /// TCP's first retransmission timeout, which then doubles.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
+/// NATS replaces a route that has been silent for this long.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Responder = oneshot::Sender<Result<Bytes, CallError>>;
 
@@ -72,10 +74,10 @@ impl State {
         let loss =
             self.faults_of(to).find_map(|kind| if let Kind::Lossy(percent) = kind { Some(percent) } else { None });
         let mut delay = Duration::ZERO;
-        while self.now + delay < self.faults_until && loss.is_some_and(|percent| random() % 100 < percent) {
+        while loss.is_some_and(|percent| random() % 100 < percent) {
             delay = delay * 2 + RETRANSMISSION;
         }
-        delay
+        delay.min(ROUTE_TIMEOUT)
     }
 
     /// Passes on the messages that have arrived. A host that is not running now finds them later.
