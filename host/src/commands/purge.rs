@@ -3,7 +3,7 @@
 use crate::commands::{down, node_data};
 use crate::config::spec::ClusterSpec;
 use crate::config::{clusters, disk, kubeconfig};
-use crate::processes::{federation, operations};
+use crate::processes::{federation, handover, operations, stand_in};
 use crate::security::credentials;
 use crate::security::identity::{is_component, is_identity};
 use crate::{Home, home, installation};
@@ -22,8 +22,8 @@ fn is_ours(directory: &str, name: &str) -> bool {
     let name = name.strip_suffix(".new").and_then(|rest| rest.rsplit_once('.')).map_or(name, |(name, _)| name);
     let (stem, extension) = name.rsplit_once('.').unwrap_or((name, ""));
     let is_process = |name: &str| {
-        is_component(name)
-            || ["supervisor", federation::PROCESS, operations::PROCESS].contains(&name)
+        is_component(name.split_once(handover::PREDECESSOR).map_or(name, |(name, _)| name))
+            || ["supervisor", federation::PROCESS, operations::PROCESS, stand_in::NAME].contains(&name)
             || name.starts_with("nodeagent-")
     };
     match (directory, extension) {
@@ -48,7 +48,8 @@ fn is_ours(directory: &str, name: &str) -> bool {
                 || [REVOKED_FILE, crate::security::pki::REVOKED_KEYS_FILE, credentials::RENEWAL_TOKEN].contains(&name)
         }
         ("run", "pid" | "started" | "starting") => is_process(stem),
-        ("run", "error" | "lock" | "upload") => ["manifests", "offsite", "upgrade"].contains(&stem),
+        ("run", "error" | "lock" | "upload") => ["manifests", "offsite", "upgrade", stand_in::NAME].contains(&stem),
+        ("run", "handover") => is_component(stem),
         ("run", "") => ["boot", "lock", crate::processes::startup::FILE].contains(&name),
         _ => false,
     }

@@ -15,6 +15,8 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+/// In a predecessor's name, it stands between the controller's name and the PID.
+pub const PREDECESSOR: &str = "-previous-";
 /// A controller that does not greet within this time hangs, and is stopped like any other process.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a successor may take to read the cluster's objects and take over.
@@ -42,7 +44,7 @@ fn owner(home: &Home, name: &str) -> Option<i32> {
 }
 
 fn predecessor_prefix(name: &str) -> String {
-    format!("{name}-previous-")
+    format!("{name}{PREDECESSOR}")
 }
 
 /// The recorded predecessors of `name`, which may have exited.

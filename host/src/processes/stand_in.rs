@@ -16,7 +16,7 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::time::{Duration, Instant};
 
 /// Its prefix makes `kubus down` stop it with the gateways.
-const NAME: &str = "gateway-stand-in";
+pub const NAME: &str = "gateway-stand-in";
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(20);
 
