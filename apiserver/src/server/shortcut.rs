@@ -1,10 +1,11 @@
 //! Receives requests without NATS: those of the gateway in this process, and the writes that other API servers forward.
+//! That gateway also reads its watches' changes here.
 
 use super::Server;
 use super::dispatcher::{Delivery, Dispatcher, Subscription};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use kubus_client::{Destination, Shortcut, ShortcutSlot};
+use kubus_client::{ChangeLog, ChangeVisitor, Destination, Shortcut, ShortcutSlot};
 use kubus_proto::subject::Route;
 use kubus_proto::{ApiResponse, codec, parts};
 use kubus_storage::Direct;
@@ -73,6 +74,10 @@ impl Shortcut for InProcess {
         self.replica.is_leader() && !self.stop.is_cancelled()
     }
 
+    fn change_log(&self) -> Option<Arc<dyn ChangeLog>> {
+        Some(Arc::new(self.clone()))
+    }
+
     fn send(
         &self,
         identity: &str,
@@ -86,5 +91,28 @@ impl Shortcut for InProcess {
         let direct = self.direct.as_ref().filter(|_| matches!(to, Destination::Leader))?;
         let response = direct.forward(&self.replica, identity, request)?;
         Some(response.map(|response| ApiResponse::decode(&response?).ok()).boxed())
+    }
+}
+
+impl ChangeLog for InProcess {
+    fn revision(&self) -> u64 {
+        self.replica.state().revision()
+    }
+
+    fn changed_since(&self, revision: u64) -> BoxFuture<'_, ()> {
+        // A stopped replica would return at once, every time.
+        if self.stop.is_cancelled() {
+            return std::future::pending().boxed();
+        }
+        // Otherwise a stream of writes would never let the caller yield to the watches.
+        tokio::task::coop::cooperative(self.replica.changed_since(revision)).boxed()
+    }
+
+    fn visit(&self, after: u64, visitor: &mut ChangeVisitor<'_>) -> u64 {
+        let state = self.replica.state();
+        for entry in (after + 1..=state.revision()).filter_map(|revision| state.entry(revision)) {
+            visitor(&entry.resource, &|| entry.to_change());
+        }
+        state.revision()
     }
 }

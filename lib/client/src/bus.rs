@@ -177,6 +177,16 @@ impl Bus {
         &self.inner.hubs
     }
 
+    /// The change log of the API server in this process, if there is one.
+    pub(crate) fn change_log(&self) -> Option<Arc<dyn shortcut::ChangeLog>> {
+        self.inner.shortcut.get()?.get()?.change_log()
+    }
+
+    /// Sends the reads of the next seconds to any API server.
+    pub(crate) fn pause_local_reads(&self) {
+        self.inner.local_reads.pause();
+    }
+
     /// Publishes a message. While disconnected, it is buffered until the reconnect.
     pub(crate) async fn publish(&self, subject: String, payload: Bytes) -> Result<(), BusError> {
         self.inner.transport.publish(subject.into(), None, payload).await.map_err(|reason| self.closed(reason))

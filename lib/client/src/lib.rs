@@ -66,7 +66,7 @@ pub use server::Server;
 
 pub use bus::local_server::{local_server, next_local_server};
 pub use bus::parts::{Parts, request_in_parts, request_ok_in_parts, request_within};
-pub use bus::shortcut::{Destination, Shortcut, ShortcutSlot, use_shortcut};
+pub use bus::shortcut::{ChangeLog, ChangeVisitor, Destination, Shortcut, ShortcutSlot, use_shortcut};
 
 pub use duration_flag::duration_flag;
 pub use rereads::rereads;

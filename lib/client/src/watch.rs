@@ -6,6 +6,7 @@ mod bookmarks;
 mod changes;
 mod hub;
 mod initial;
+mod local;
 mod objects;
 mod plan;
 mod progress;

@@ -1,9 +1,10 @@
-//! Lets a client inside an API server's process send its requests without NATS.
+//! Lets a client inside an API server's process send its requests and receive changes without NATS.
 
 use super::Bus;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use kubus_proto::ApiResponse;
+use kubus_proto::event::Change;
 use std::sync::{Arc, OnceLock};
 
 /// Where a request is going.
@@ -32,6 +33,26 @@ pub trait Shortcut: Send + Sync {
     fn is_leader(&self) -> bool {
         false
     }
+
+    /// The changes that the replica in this process applies.
+    fn change_log(&self) -> Option<Arc<dyn ChangeLog>> {
+        None
+    }
+}
+
+/// Takes a change's `<group>/<plural>`, and a function that builds its event.
+pub type ChangeVisitor<'a> = dyn FnMut(&str, &dyn Fn() -> Change) + 'a;
+
+/// A replica's recent changes.
+pub trait ChangeLog: Send + Sync {
+    /// The revision of the newest change.
+    fn revision(&self) -> u64;
+
+    /// Waits for a change after `revision`. It may return earlier.
+    fn changed_since(&self, revision: u64) -> BoxFuture<'_, ()>;
+
+    /// Visits those changes after the revision `after` that the log still has. Returns the newest revision.
+    fn visit(&self, after: u64, visitor: &mut ChangeVisitor<'_>) -> u64;
 }
 
 /// Holds the shortcut once the API server can serve.

@@ -1,14 +1,17 @@
 //! Receives and decodes each subject's changes once and fans them out to all watches. A slow watch is told that it
 //! missed changes and does not affect the others.
 
+use super::local::LocalFeed;
 use crate::bus::transport::Subscription;
 use crate::{Bus, BusError, transcode};
 use bytes::Bytes;
-use futures::StreamExt;
-use kubus_proto::event::{Change, Selectable};
+use futures::{FutureExt, StreamExt};
+use kubus_proto::event::{Bookmark, Change, Selectable};
+use kubus_proto::{KindRow, subject};
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
-use tokio::sync::{Mutex, broadcast};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use tokio::sync::{broadcast, watch};
+use tokio_util::task::AbortOnDropHandle;
 
 /// Changes buffered for a whole resource. A watch that lags further misses the oldest.
 const RESOURCE_CHANGES_LIMIT: usize = 1_024;
@@ -28,10 +31,6 @@ pub struct Shared {
 }
 
 impl Shared {
-    fn new(change: Change) -> Self {
-        Self { change, json: OnceLock::new(), selectable: OnceLock::new() }
-    }
-
     /// The object as JSON; `None` if it cannot be converted.
     pub(crate) fn json(&self) -> Option<&Bytes> {
         self.json.get_or_init(|| transcode::msgpack_to_json(&self.change.object).ok()).as_ref()
@@ -49,30 +48,50 @@ pub(crate) enum Notification {
     Closed,
 }
 
+impl Notification {
+    pub(super) fn of_change(change: Change) -> Self {
+        Self::Change(Arc::new(Shared { change, json: OnceLock::new(), selectable: OnceLock::new() }))
+    }
+}
+
 /// A notification in the buffer. The buffer frees it once every watch has received it.
 type Slot = RwLock<Notification>;
 
 /// The sending side of a hub, which keeps its buffer within [`BUFFER_BYTES`].
-struct Buffer {
+pub(super) struct Buffer {
     sender: broadcast::Sender<Arc<Slot>>,
-    /// The slots that a watch may not have received yet, oldest first, with their sizes.
+    pending: Mutex<Pending>,
+}
+
+/// The slots that a watch may not have received yet, oldest first, with their sizes.
+#[derive(Default)]
+struct Pending {
     slots: VecDeque<(Weak<Slot>, usize)>,
     bytes: usize,
 }
 
 impl Buffer {
-    fn send(&mut self, notification: Notification, bytes: usize) {
-        self.bytes += bytes;
+    pub(super) fn new(changes_limit: usize) -> Self {
+        Self { sender: broadcast::Sender::new(changes_limit), pending: Mutex::default() }
+    }
+
+    pub(super) fn subscribe(&self) -> broadcast::Receiver<Arc<Slot>> {
+        self.sender.subscribe()
+    }
+
+    pub(super) fn send(&self, notification: Notification, bytes: usize) {
+        let pending = &mut *self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        pending.bytes += bytes;
         while let Some((slot, size)) =
-            self.slots.pop_front_if(|(slot, _)| self.bytes > BUFFER_BYTES || slot.strong_count() == 0)
+            pending.slots.pop_front_if(|(slot, _)| pending.bytes > BUFFER_BYTES || slot.strong_count() == 0)
         {
-            self.bytes -= size;
+            pending.bytes -= size;
             if let Some(slot) = slot.upgrade() {
                 *slot.write().unwrap_or_else(PoisonError::into_inner) = Notification::Missed;
             }
         }
         let slot = Arc::new(RwLock::new(notification));
-        self.slots.push_back((Arc::downgrade(&slot), bytes));
+        pending.slots.push_back((Arc::downgrade(&slot), bytes));
         // There may be no receiver at the moment.
         let _ = self.sender.send(slot);
     }
@@ -85,49 +104,56 @@ fn read(slot: &Slot) -> Notification {
 /// The hubs of all watched subjects.
 #[derive(Default)]
 pub(crate) struct Hubs {
-    by_subject: Mutex<HashMap<String, Weak<Hub>>>,
+    by_subject: tokio::sync::Mutex<HashMap<String, Weak<Hub>>>,
+    local: OnceLock<LocalFeed>,
 }
 
 struct Hub {
-    sender: broadcast::Sender<Arc<Slot>>,
-    pump: tokio::task::AbortHandle,
-}
-
-impl Drop for Hub {
-    fn drop(&mut self) {
-        self.pump.abort();
-    }
+    buffer: Arc<Buffer>,
+    /// In step with the changes in `buffer`.
+    bookmarks: watch::Receiver<Option<Arc<Bookmark>>>,
+    _pump: AbortOnDropHandle<()>,
 }
 
 /// One watch's subscription to a hub.
 pub(crate) struct Receiver {
     notification: broadcast::Receiver<Arc<Slot>>,
-    _hub: Arc<Hub>,
+    hub: Arc<Hub>,
 }
 
 impl Hubs {
-    /// Subscribes to `subject`, sharing an existing hub if there is one.
-    pub(crate) async fn subscribe(&self, bus: &Bus, subject: String, scoped: bool) -> Result<Receiver, BusError> {
+    /// Subscribes to the changes of `row`, or of one scope of it, sharing an existing hub if there is one.
+    pub(crate) async fn subscribe(&self, bus: &Bus, row: &KindRow, scope: Option<&str>) -> Result<Receiver, BusError> {
+        let subject = subject::events_of(row.group, row.plural, scope);
+        let mut bookmarks = bus.bookmarks().await?.receiver();
         let mut known = self.by_subject.lock().await;
         if let Some(hub) = known.get(&subject).and_then(Weak::upgrade) {
-            return Ok(Receiver { notification: hub.sender.subscribe(), _hub: hub });
+            return Ok(Receiver { notification: hub.buffer.subscribe(), hub });
         }
         known.retain(|_, hub| hub.strong_count() > 0);
-        let (sender, notification) =
-            broadcast::channel(if scoped { SCOPE_CHANGES_LIMIT } else { RESOURCE_CHANGES_LIMIT });
-        let messages = bus.subscribe(subject.clone()).await?;
-        let pump = tokio::spawn(kubus_os::panics::fatal(pump(messages, sender.clone()))).abort_handle();
-        let hub = Arc::new(Hub { sender, pump });
+        let buffer = Arc::new(Buffer::new(if scope.is_some() { SCOPE_CHANGES_LIMIT } else { RESOURCE_CHANGES_LIMIT }));
+        let notification = buffer.subscribe();
+        let pump = match (bus.change_log(), scope) {
+            // A scope has bookmarks of its own, which are in step only with the changes on NATS.
+            (Some(log), None) => {
+                let feed = self.local.get_or_init(|| LocalFeed::start(log, bookmarks.clone()));
+                feed.attach(row.resource_key(), &buffer);
+                bookmarks = feed.bookmarks();
+                pump_while(feed.is_behind(), bus.clone(), subject.clone(), buffer.clone()).boxed()
+            }
+            _ => pump(bus.subscribe(subject.clone()).await?, buffer.clone()).boxed(),
+        };
+        let pump = AbortOnDropHandle::new(tokio::spawn(kubus_os::panics::fatal(pump)));
+        let hub = Arc::new(Hub { buffer, bookmarks, _pump: pump });
         known.insert(subject, Arc::downgrade(&hub));
-        Ok(Receiver { notification, _hub: hub })
+        Ok(Receiver { notification, hub })
     }
 }
 
-async fn pump(mut messages: Subscription, sender: broadcast::Sender<Arc<Slot>>) {
-    let mut buffer = Buffer { sender, slots: VecDeque::new(), bytes: 0 };
+async fn pump(mut messages: Subscription, buffer: Arc<Buffer>) {
     while let Some(message) = messages.next().await {
         let notification = match Change::decode(&message.payload) {
-            Ok(change) => Notification::Change(Arc::new(Shared::new(change))),
+            Ok(change) => Notification::of_change(change),
             Err(error) => {
                 tracing::warn!(%error, subject = %message.subject, "failed to decode a change");
                 Notification::Missed
@@ -138,7 +164,25 @@ async fn pump(mut messages: Subscription, sender: broadcast::Sender<Arc<Slot>>) 
     buffer.send(Notification::Closed, 0);
 }
 
+/// Subscribes on NATS while `is_needed` is true. Watches drop the changes that they receive twice.
+async fn pump_while(mut is_needed: watch::Receiver<bool>, bus: Bus, subject: String, buffer: Arc<Buffer>) {
+    while is_needed.wait_for(|is_needed| *is_needed).await.is_ok() {
+        let Ok(messages) = bus.subscribe(subject.clone()).await else { break };
+        tokio::select! {
+            biased;
+            _ = is_needed.wait_for(|is_needed| !*is_needed) => {}
+            () = pump(messages, buffer.clone()) => return,
+        }
+    }
+    buffer.send(Notification::Closed, 0);
+}
+
 impl Receiver {
+    /// The leader's bookmarks.
+    pub(crate) fn bookmarks(&self) -> watch::Receiver<Option<Arc<Bookmark>>> {
+        self.hub.bookmarks.clone()
+    }
+
     /// Waits for the next notification.
     pub(crate) async fn next(&mut self) -> Notification {
         match self.notification.recv().await {
@@ -160,32 +204,34 @@ impl Receiver {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use kubus_proto::event::ChangeType;
 
-    fn change(revision: u64) -> Notification {
+    pub(in crate::watch) fn change(revision: u64) -> Change {
         let (namespace, name, scope) = Default::default();
         let (change, before, object) = (ChangeType::Added, None, Bytes::new());
-        let change =
-            Change { revision, previous: 0, previous_in_scope: 0, change, namespace, name, scope, before, object };
-        Notification::Change(Arc::new(Shared::new(change)))
+        Change { revision, previous: 0, previous_in_scope: 0, change, namespace, name, scope, before, object }
     }
 
-    #[test]
-    fn slow_watch_misses_changes_beyond_the_byte_limit_and_fast_watch_does_not() {
-        let (sender, mut slow) = broadcast::channel(RESOURCE_CHANGES_LIMIT);
-        let mut fast = sender.subscribe();
-        let mut buffer = Buffer { sender, slots: VecDeque::new(), bytes: 0 };
+    /// Takes the buffered notifications, and returns the revision of each that is a change.
+    pub(in crate::watch) fn revisions(receiver: &mut broadcast::Receiver<Arc<Slot>>) -> Vec<Option<u64>> {
         let revision = |slot: Arc<Slot>| match read(&slot) {
             Notification::Change(shared) => Some(shared.change.revision),
             Notification::Missed | Notification::Closed => None,
         };
+        std::iter::from_fn(|| receiver.try_recv().ok().map(revision)).collect()
+    }
+
+    #[test]
+    fn slow_watch_misses_changes_beyond_the_byte_limit_and_fast_watch_does_not() {
+        let buffer = Buffer::new(RESOURCE_CHANGES_LIMIT);
+        let mut slow = buffer.subscribe();
+        let mut fast = buffer.subscribe();
         for number in 1..=5 {
-            buffer.send(change(number), BUFFER_BYTES / 2);
-            assert_eq!(fast.try_recv().ok().and_then(revision), Some(number));
+            buffer.send(Notification::of_change(change(number)), BUFFER_BYTES / 2);
+            assert_eq!(revisions(&mut fast), [Some(number)]);
         }
-        let received: Vec<_> = std::iter::from_fn(|| slow.try_recv().ok().map(revision)).collect();
-        assert_eq!(received, [None, None, None, Some(4), Some(5)]);
+        assert_eq!(revisions(&mut slow), [None, None, None, Some(4), Some(5)]);
     }
 }

@@ -30,6 +30,8 @@ const SCOPE_REFRESH_MS: u64 = 60_000;
 const SCOPE_REFRESH_HEARTBEATS: u32 = 30;
 /// The delay before retrying a replay that failed or made no progress, in milliseconds.
 const REPLAY_DELAY_MS: u64 = 100;
+/// After this many replays without progress, the local API server may be stalled, and the next go to any.
+const STALE_REPLAYS_LIMIT: u32 = 4;
 /// Annotation of the bookmark after the initial events.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
@@ -51,6 +53,8 @@ pub(super) struct Session {
     refresh_at: Instant,
     bookmarked_at: Instant,
     delivered: u64,
+    /// Consecutive replays from an API server that was behind.
+    stale_replays: u32,
     progress: Progress,
     wanted: watch::Receiver<u64>,
 }
@@ -65,10 +69,9 @@ impl Session {
     pub(super) async fn open(bus: &Bus, plan: Plan, progress: Progress) -> Result<Self, WatchError> {
         let row = plan.row;
         let link = bus.link();
-        let mut bookmarks = bus.bookmarks().await?.receiver();
+        let changes = bus.hubs().subscribe(bus, row, plan.scope.as_deref()).await?;
+        let mut bookmarks = changes.bookmarks();
         bookmarks.mark_changed();
-        let subject = subject::events_of(row.group, row.plural, plan.scope.as_deref());
-        let changes = bus.hubs().subscribe(bus, subject, plan.scope.is_some()).await?;
         let scope_bookmarks = match &plan.scope {
             Some(scope) => Some(bus.subscribe(subject::scope_bookmark(row.group, row.plural, scope)).await?),
             None => None,
@@ -95,6 +98,7 @@ impl Session {
             refresh_at: next_refresh(bus),
             bookmarked_at: now,
             delivered: known,
+            stale_replays: 0,
             wanted: progress.wanted(),
             progress,
             plan,
@@ -298,9 +302,15 @@ impl Session {
         }
         let further = self.tracker.caught_up(from, changes.revision, changes.more);
         self.refresh_at = next_refresh(&self.bus);
-        if !further && self.tracker.asks().is_some() {
-            tokio::time::sleep(Duration::from_millis(REPLAY_DELAY_MS)).await;
+        if further || self.tracker.asks().is_none() {
+            self.stale_replays = 0;
+            return Ok(());
         }
+        self.stale_replays += 1;
+        if self.stale_replays >= STALE_REPLAYS_LIMIT {
+            self.bus.pause_local_reads();
+        }
+        tokio::time::sleep(Duration::from_millis(REPLAY_DELAY_MS)).await;
         Ok(())
     }
 
