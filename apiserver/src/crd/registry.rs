@@ -68,13 +68,10 @@ pub fn all(state: &State) -> Vec<Arc<CustomKind>> {
 /// Sets the status of a CRD that is about to be stored. Its names are accepted unless another CRD in `state` has them.
 pub fn update_status(crd: &mut Value, state: &State, now: Timestamp) {
     let (own, group) = (&crd["metadata"]["name"], crd["spec"]["group"].as_str().unwrap_or_default());
-    let suffix = format!(".{group}");
     let taken = state
         .list(&ROW.resource_key(), None, None)
-        .filter(|(name, _)| name.name.ends_with(&suffix) && *own != *name.name)
-        .filter_map(|(_, object)| object.decode().ok())
-        .filter(|other| other["spec"]["group"] == group)
-        .map(|other| other["status"]["acceptedNames"].clone())
+        .filter(|(name, _)| name.name.split_once('.').is_some_and(|(_, other)| other == group) && *own != *name.name)
+        .map(|(_, object)| object.decode_field(&["status", "acceptedNames"]))
         .collect();
     definition::update_status(crd, taken, now);
 }

@@ -6,7 +6,7 @@ use kubus_proto::kinds::{custom_resource_definition, namespace};
 use kubus_proto::path::ResourcePath;
 use kubus_proto::request::Method;
 use kubus_proto::{ApiRequest, codec};
-use kubus_storage::state::State;
+use kubus_storage::state::{Object, State};
 use kubus_validation::custom::definition::FINALIZER;
 use serde_json::{Value, json};
 use std::collections::HashMap;
@@ -45,12 +45,10 @@ type Attempts = HashMap<String, (u64, Instant)>;
 async fn sync(api: &Api, state: &State, attempts: &mut Attempts) -> bool {
     let mut done = true;
     for (name, object) in state.list(&custom_resource_definition::ROW.resource_key(), None, None) {
-        let Ok(crd) = object.decode() else { continue };
-        let finalizers = crd["metadata"]["finalizers"].as_array();
-        let holds = finalizers.is_some_and(|all| all.iter().any(|finalizer| finalizer == FINALIZER));
-        if !crd["metadata"]["deletionTimestamp"].is_null() && holds {
+        if is_terminating(object) {
+            let Ok(crd) = object.decode() else { continue };
             done &= finalize(api, &name.name, &crd, state, attempts).await;
-        } else if has_name_conflict(&crd) {
+        } else if has_name_conflict(object) {
             // Any write reevaluates the names, so an empty patch is enough.
             patch(api, &name.name, &json!({})).await;
         }
@@ -58,9 +56,16 @@ async fn sync(api: &Api, state: &State, attempts: &mut Attempts) -> bool {
     done
 }
 
-fn has_name_conflict(crd: &Value) -> bool {
-    let conditions = crd["status"]["conditions"].as_array().into_iter().flatten();
-    conditions.into_iter().any(|c| c["type"] == "NamesAccepted" && c["status"] == "False")
+/// Whether it is deleted, and waits for this task.
+fn is_terminating(crd: &Object) -> bool {
+    let finalizers = crd.decode_field(&["metadata", "finalizers"]);
+    let holds = finalizers.as_array().is_some_and(|all| all.iter().any(|finalizer| finalizer == FINALIZER));
+    holds && !crd.decode_field(&["metadata", "deletionTimestamp"]).is_null()
+}
+
+fn has_name_conflict(crd: &Object) -> bool {
+    let conditions = crd.decode_field(&["status", "conditions"]);
+    conditions.as_array().into_iter().flatten().any(|c| c["type"] == "NamesAccepted" && c["status"] == "False")
 }
 
 /// Deletes a CRD's remaining objects, and removes its finalizer once there are none. Returns whether it is done.

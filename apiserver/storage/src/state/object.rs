@@ -214,6 +214,12 @@ impl Object {
         codec::decode(&self.bytes)
     }
 
+    /// Decodes only the field at `path`. It is null if the object lacks it.
+    pub fn decode_field(&self, path: &[&str]) -> Value {
+        let bytes = Reader::new(&self.bytes).at(path).and_then(|mut field| field.value());
+        bytes.and_then(|bytes| codec::decode(bytes).ok()).unwrap_or_default()
+    }
+
     /// The labels and fields that selectors match. Each call decodes them, in about a microsecond.
     pub fn selectable(&self) -> Selectable {
         self.packed.decode()
