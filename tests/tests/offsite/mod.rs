@@ -74,7 +74,14 @@ fn a_drill_takes_nothing_and_a_replacement_keeps_addresses_kubeconfigs_and_worke
     site.kubus("delete namespace app1").unwrap();
     site.wait("the deletion", || Ok(!site.kubus("get pv")?.contains("app1/"))).unwrap();
     site.lose_control_plane().unwrap();
-    site.run(site.control(), &site.restore_line(site.control(), "--replace")).unwrap();
+    // The `kubus up` of the first attempt outlives it.
+    let replace = site.restore_line(site.control(), "--replace");
+    let mut interrupted = site.control().command("kubus").args(replace.split_whitespace()).spawn().unwrap();
+    let has_begun = site.wait("the start of kubus up", || Ok(site.control().home().join("lock").exists()));
+    interrupted.kill().unwrap();
+    interrupted.wait().unwrap();
+    has_begun.unwrap();
+    site.run(site.control(), &replace).unwrap();
     assert!(!is_held(site.control()));
     assert!(of_original.iter().all(|name| settings(site.control()).contains(name)), "{}", settings(site.control()));
     assert_fails(site.kubus("backup upload"), "waits in the bucket: app1/data-db-0");

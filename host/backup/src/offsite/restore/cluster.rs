@@ -26,6 +26,11 @@ use std::time::Duration;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub async fn run(args: RestoreArgs, home: &Home) -> anyhow::Result<()> {
+    // The `kubus up` of an interrupted restore goes on, and its cluster would be taken for the original.
+    if home::lock_file(home).exists() && home::try_lock(home).is_none() {
+        let _progress = step("Waiting for another command in this home");
+        home::lock_async(home).await?;
+    }
     let existing = ClusterSpec::load(home)?;
     let mut progress = Progress::load(home).filter(|_| existing.is_some()).unwrap_or_default();
     let is_same = args.backup.as_ref().is_none_or(|name| *name == progress.backup);
