@@ -232,9 +232,11 @@ pub async fn split(spec: &ClusterSpec, home: &Home, members: &[Member]) -> Optio
     })
 }
 
-/// Whether another saved member has a quorum and rejects this host. It needs none of this host's processes.
-pub async fn is_rejected(spec: &ClusterSpec, home: &Home) -> bool {
-    rejecting_members(spec, home, |_| true).await.is_some_and(|survey| survey.is_excluded())
+/// Whether another saved member has a quorum and rejects this host. It needs none of this host's processes, and does not
+/// ask the healthy ones of `members`.
+pub async fn is_rejected(spec: &ClusterSpec, home: &Home, members: &[Member]) -> bool {
+    let is_in_doubt = |id| !members.iter().any(|member| member.id == id && member.health == Health::Healthy);
+    rejecting_members(spec, home, is_in_doubt).await.is_some_and(|survey| survey.is_excluded())
 }
 
 /// Surveys those of the other hosts' members that `is_asked` selects, and whose NATS server rejects this host.

@@ -94,7 +94,7 @@ async fn compete(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
     let error = tokio::select! {
         error = holder.run() => error,
         () = election.run(address.into(), &sender) => anyhow::anyhow!("the election ended"),
-        () = split::wait_for_start(home, sender.subscribe()) => {
+        () = split::wait_for_start(home, &bus, sender.subscribe()) => {
             anyhow::anyhow!("a cluster that was recovered without this host has it; see: kubus status")
         }
     };
