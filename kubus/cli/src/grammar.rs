@@ -3,6 +3,7 @@
 use crate::commands;
 use clap::{Arg, ArgAction, Args, CommandFactory, Parser, Subcommand};
 use kubus_host::{HostCommand, named_home};
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -277,7 +278,15 @@ impl Operation {
 
 /// The complete grammar, with examples. Its flags take values as kubectl's do.
 pub fn command() -> clap::Command {
-    crate::help::with_examples(crate::arguments::adapt(unadapted()))
+    command_for(&[])
+}
+
+/// Like [`command`], but if `words` begin with a command, only that one is complete. The others would slow down every start.
+pub(crate) fn command_for(words: &[OsString]) -> clap::Command {
+    let root = unadapted();
+    let named = words.get(1).and_then(|word| root.find_subcommand(word)).map(|command| command.get_name().to_owned());
+    let is_wanted = |command: &clap::Command| named.as_ref().is_none_or(|name| name == command.get_name());
+    crate::help::with_examples(crate::arguments::adapt(root, is_wanted), is_wanted)
 }
 
 /// The grammar as clap alone would read it.

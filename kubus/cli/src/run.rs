@@ -89,7 +89,7 @@ fn parse_on_own_thread(words: &[OsString], console: &Console) -> Result<Invocati
 }
 
 pub(crate) fn parse(words: &[OsString], console: &Console) -> Result<Invocation, clap::Error> {
-    let grammar = grammar::command();
+    let grammar = grammar::command_for(words);
     let line = CommandLine::new(&grammar, words);
     let parsed = Invocation::of(&grammar.try_get_matches_from(line.words())?)?;
     line.warnings().iter().for_each(|warning| console.error_line(warning));

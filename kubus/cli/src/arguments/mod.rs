@@ -10,16 +10,19 @@ pub(crate) use line::CommandLine;
 use clap::builder::{BoolishValueParser, ValueParser};
 use clap::{Arg, ArgAction, Command};
 
-/// Adapts the whole grammar. The last of a repeated flag wins.
-pub(crate) fn adapt(root: Command) -> Command {
-    adapt_command(root.args_override_self(true), "")
+/// Adapts the global flags, and the top-level commands that are wanted. The last of a repeated flag wins.
+pub(crate) fn adapt(root: Command, is_wanted: impl Fn(&Command) -> bool) -> Command {
+    root.args_override_self(true).mut_args(adapt_argument).mut_subcommands(|command| {
+        let path = command.get_name().to_owned();
+        if is_wanted(&command) { adapt_command(command, &path) } else { command }
+    })
 }
 
 fn adapt_command(command: Command, path: &str) -> Command {
     let command = no_effect::add_flags(command, path).mut_args(adapt_argument);
     command.mut_subcommands(|command| {
         let path = format!("{path} {}", command.get_name());
-        adapt_command(command, path.trim_start())
+        adapt_command(command, &path)
     })
 }
 

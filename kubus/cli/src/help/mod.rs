@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 /// The example text of each command, by command path.
 type Sections = BTreeMap<&'static str, &'static str>;
 
-/// Adds the examples to all subcommands of `root`.
-pub fn with_examples(root: Command) -> Command {
+/// Adds the examples to the subcommands of `root` that are wanted.
+pub fn with_examples(root: Command, is_wanted: impl Fn(&Command) -> bool) -> Command {
     let sections = sections();
-    root.mut_subcommands(|command| add_examples(command, "", &sections))
+    root.mut_subcommands(|command| if is_wanted(&command) { add_examples(command, "", &sections) } else { command })
 }
 
 fn sections() -> Sections {
