@@ -63,3 +63,11 @@ impl Measurement {
 pub fn print_value(name: &str, value: impl std::fmt::Display) {
     println!("{name:<46} {value}");
 }
+
+/// The middle value, or the upper of two. The default if there is none.
+pub fn median<T: PartialOrd + Default>(values: impl IntoIterator<Item = T>) -> T {
+    let mut values = Vec::from_iter(values);
+    values.sort_by(|first, second| first.partial_cmp(second).unwrap_or(std::cmp::Ordering::Equal));
+    let middle = values.len() / 2;
+    values.into_iter().nth(middle).unwrap_or_default()
+}

@@ -10,6 +10,8 @@ use tokio::task::JoinSet;
 
 const WATCH: &str = "/api/v1/pods?watch=true&fieldSelector=spec.nodeName!%3D";
 const WRITERS: u64 = 8;
+/// For each writer. The watch waits while a queue is full.
+const QUEUED_PODS_LIMIT: usize = 4_096;
 /// Shorter than the time after which the client gives up on a silent watch, and the server on an idle connection.
 const WAKE_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -18,7 +20,7 @@ pub fn start(admin: &Client) -> JoinSet<anyhow::Result<()>> {
     let mut tasks = JoinSet::new();
     let mut queues = Vec::new();
     for _ in 0..WRITERS {
-        let (queue, mut pods) = mpsc::unbounded_channel::<Value>();
+        let (queue, mut pods) = mpsc::channel::<Value>(QUEUED_PODS_LIMIT);
         queues.push(queue);
         let admin = admin.clone();
         tasks.spawn(async move {
@@ -51,7 +53,7 @@ pub fn start(admin: &Client) -> JoinSet<anyhow::Result<()>> {
                 if event["type"] == "ADDED" || event["type"] == "MODIFIED" {
                     // One writer has all changes of a pod, in their order.
                     let writer = hasher.hash_one(event["object"]["metadata"]["uid"].as_str()) % WRITERS;
-                    queues[writer as usize].send(event["object"].take())?;
+                    queues[writer as usize].send(event["object"].take()).await?;
                 }
             }
         }

@@ -1,5 +1,6 @@
 //! Measures one run of a step: its client, and the servers until they are quiet again.
 
+use crate::measurement::median;
 use crate::processes::{Processes, number_after};
 use anyhow::{Context, bail, ensure};
 use kubus_tests::https::{Http, Https, request};
@@ -36,17 +37,12 @@ pub struct Cost {
 impl Cost {
     /// The median of each figure.
     pub fn median(runs: &[Self]) -> Self {
-        fn of<T: Ord + Copy + Default>(runs: &[Cost], figure: fn(&Cost) -> T) -> T {
-            let mut values = Vec::from_iter(runs.iter().map(figure));
-            values.sort_unstable();
-            values.get(values.len().saturating_sub(1) / 2).copied().unwrap_or_default()
-        }
         Self {
-            wall: of(runs, |cost| cost.wall),
-            client_cpu: of(runs, |cost| cost.client_cpu),
-            server_cpu: of(runs, |cost| cost.server_cpu),
-            client_peak_bytes: of(runs, |cost| cost.client_peak_bytes),
-            server_peak_bytes: of(runs, |cost| cost.server_peak_bytes),
+            wall: median(runs.iter().map(|cost| cost.wall)),
+            client_cpu: median(runs.iter().map(|cost| cost.client_cpu)),
+            server_cpu: median(runs.iter().map(|cost| cost.server_cpu)),
+            client_peak_bytes: median(runs.iter().map(|cost| cost.client_peak_bytes)),
+            server_peak_bytes: median(runs.iter().map(|cost| cost.server_peak_bytes)),
         }
     }
 }

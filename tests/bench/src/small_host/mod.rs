@@ -7,7 +7,7 @@ mod requests;
 mod usage;
 mod workloads;
 
-use crate::measurement::print_value;
+use crate::measurement::{median, print_value};
 use anyhow::{Context, ensure};
 use host::Host;
 use requests::Outcomes;
@@ -123,7 +123,7 @@ async fn observe(host: &mut Host, backups: &mut Backups, minutes: u64) -> anyhow
         let recent = &needs[earlier_samples..];
         println!(
             "{minute:>3} min: {:.0} MiB left, {:.0} at worst; {:.0}% CPU; {} backups; {} OOM kills; requests so far: {}",
-            mebibytes(left(median(recent))),
+            mebibytes(left(median(recent.iter().copied()))),
             mebibytes(left(recent.iter().copied().max().unwrap_or_default())),
             (host.cgroup.cpu_seconds()? - earlier_cpu) / started.elapsed().as_secs_f64() * 100.0,
             backups.succeeded(),
@@ -132,7 +132,7 @@ async fn observe(host: &mut Host, backups: &mut Backups, minutes: u64) -> anyhow
         );
     }
 
-    let typical = median(&needs);
+    let typical = median(needs.iter().copied());
     println!("\n{}", usage::METHOD);
     for (name, need) in [("The typical moment (median)", typical), ("The worst moment", highest)] {
         let nearest = moments.iter().min_by_key(|moment| moment.usage.system.needed().abs_diff(need));
@@ -230,10 +230,4 @@ async fn print_faults(host: &Host, backups: &Backups, outcomes: &Outcomes) -> an
 
 fn left(system_bytes: u64) -> u64 {
     MEMORY_BYTES.saturating_sub(system_bytes)
-}
-
-fn median(values: &[u64]) -> u64 {
-    let mut sorted = values.to_vec();
-    sorted.sort_unstable();
-    sorted.get(sorted.len() / 2).copied().unwrap_or_default()
 }

@@ -13,13 +13,15 @@ use tokio::task::JoinHandle;
 pub const PER_SECOND: u32 = 5;
 /// A request that takes longer has failed.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
+/// No request starts while this many results wait to be collected.
+const RESULTS_LIMIT: usize = 10_000;
 
 static NEXT_ROW: AtomicU64 = AtomicU64::new(1);
 
 /// Dropping it ends the requests.
 pub struct Requests {
     sender: JoinHandle<()>,
-    results: mpsc::UnboundedReceiver<anyhow::Result<Duration>>,
+    results: mpsc::Receiver<anyhow::Result<Duration>>,
 }
 
 /// The requests that have ended in some period.
@@ -31,7 +33,7 @@ pub struct Outcomes {
 
 impl Requests {
     pub fn start(ingress: Https) -> Self {
-        let (report, results) = mpsc::unbounded_channel();
+        let (report, results) = mpsc::channel(RESULTS_LIMIT);
         let sender = tokio::spawn(async move {
             let mut pace = tokio::time::interval(Duration::from_secs(1) / PER_SECOND);
             loop {
@@ -39,6 +41,7 @@ impl Requests {
                 // Like visitors, they do not wait for each other.
                 let ingress = ingress.clone();
                 let report = report.clone();
+                let Ok(report) = report.reserve_owned().await else { return };
                 tokio::spawn(async move { _ = report.send(commit(&ingress).await) });
             }
         });

@@ -1,7 +1,7 @@
 //! The commit rate of PostgreSQL on sized claims, compared with a directory. Its settings are the defaults.
 
-use super::{CLASSES, ROUNDS, median, mount};
-use crate::measurement::print_value;
+use super::{CLASSES, ROUNDS, mount};
+use crate::measurement::{median, print_value};
 use anyhow::Context;
 use kubus_tests::Cluster;
 use kubus_tests::testbed::command::output;

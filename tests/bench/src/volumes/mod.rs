@@ -100,11 +100,6 @@ fn write_random(path: &Path, bytes: u64) -> io::Result<()> {
     file.sync_all()
 }
 
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
-}
-
 /// The pause is the longest time between two writes of the pod, so it includes its stop and its start.
 fn measure_moves(cluster: &Cluster, class: &str) -> anyhow::Result<()> {
     write_random(&mount(cluster, class)?.join("large"), DATA_BYTES)?;

@@ -1,7 +1,7 @@
 //! The throughput of writes to sized claims, compared with a directory.
 
-use super::{CLASSES, ROUNDS, median, mount};
-use crate::measurement::print_value;
+use super::{CLASSES, ROUNDS, mount};
+use crate::measurement::{median, print_value};
 use kubus_tests::Cluster;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
