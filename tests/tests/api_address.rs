@@ -26,9 +26,6 @@ fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
     }
     let kubeconfig = testbed.hosts[0].home().join("kubeconfig");
     assert!(std::fs::read_to_string(&kubeconfig).unwrap().contains(&format!("https://{address}:6443")));
-    let has_address = |host: &&Host| {
-        command::output(host.command("ip").args(["-4", "address"])).unwrap().contains(&format!("{address}/32"))
-    };
     let is_served = || {
         let mut kubectl = Command::new(tools::require("kubectl-1.37"));
         kubectl.env("KUBECONFIG", &kubeconfig).env("NO_PROXY", &address);
@@ -37,7 +34,7 @@ fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
     let holder = |other_than: &str| {
         let mut holders = Vec::new();
         let has_moved = || {
-            holders = testbed.hosts.iter().filter(has_address).collect();
+            holders = testbed.hosts.iter().filter(|host| host.has_address(&address).unwrap()).collect();
             Ok(matches!(holders[..], [only] if only.name != other_than) && is_served())
         };
         testbed
@@ -54,8 +51,7 @@ fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
         |log: std::path::PathBuf, text: &str| std::fs::read_to_string(log).unwrap_or_default().matches(text).count();
     let losses = || {
         let of_host = |(index, host): (usize, &Host)| {
-            let supervisors = [host.folder.join("kubus.log"), host.home().join("logs/supervisor.log")];
-            let addresses: usize = supervisors.map(|log| count(log, "the API address")).iter().sum();
+            let addresses = host.supervisor_log().matches("the API address").count();
             (
                 addresses,
                 count(host.home().join(format!("logs/nats-{}.log", index + 1)), "Router connection closed: Stale"),

@@ -72,15 +72,9 @@ fn has_revoked(host: &Host, key: &Credentials) -> bool {
     revoked.contains(&bus_token::public_key(&key.token).unwrap())
 }
 
-fn has_address(host: &Host, address: &str) -> bool {
-    output(host.command("ip").args(["-4", "address"])).unwrap().contains(&format!("{address}/32"))
-}
-
 /// Whether the supervisor of `host` no longer competes for the API address.
 fn has_yielded(host: &Host) -> bool {
-    let logs = [host.folder.join("kubus.log"), host.home().join("logs/supervisor.log")];
-    logs.iter()
-        .any(|log| std::fs::read_to_string(log).unwrap_or_default().contains("recovered without this host has it"))
+    host.supervisor_log().contains("recovered without this host has it")
 }
 
 fn join_again(worker: &Host, through: &Host) {
@@ -135,7 +129,7 @@ fn a_survivor_recovers_and_refuses_the_old_members() {
     let names_split = || Ok(first.kubus(&["status"]).is_err_and(|error| error.to_string().contains("is split")));
     testbed.wait("the split in the status", names_split).unwrap();
     let only_survivor_has_address = || {
-        let holders = testbed.hosts.iter().filter(|host| has_address(host, &api_address));
+        let holders = testbed.hosts.iter().filter(|host| host.has_address(&api_address).unwrap());
         Ok(holders.map(|host| &host.name).eq([&survivor.name]) && [first, second].into_iter().all(has_yielded))
     };
     testbed.wait("the dropped hosts to leave the API address", only_survivor_has_address).unwrap();

@@ -80,6 +80,17 @@ impl Host {
         output(self.command("kubus").args(arguments))
     }
 
+    /// Whether it holds the virtual IPv4 `address`.
+    pub fn has_address(&self, address: &str) -> anyhow::Result<bool> {
+        Ok(output(self.command("ip").args(["-4", "address"]))?.contains(&format!("{address}/32")))
+    }
+
+    /// What its supervisors have logged, whether the deployment script or `kubus up` started them.
+    pub fn supervisor_log(&self) -> String {
+        let logs = [self.folder.join("kubus.log"), self.home().join("logs/supervisor.log")];
+        logs.map(|log| std::fs::read_to_string(log).unwrap_or_default()).concat()
+    }
+
     /// Runs `kubus` outside the hosts with this host's credentials, so that it can reach any live control plane.
     pub fn kubus_beside(&self, arguments: &[&str]) -> anyhow::Result<String> {
         let mut command = Command::new(self.programs.join("kubus"));
