@@ -87,7 +87,7 @@ fn find_profdata(host: &str) -> anyhow::Result<PathBuf> {
         return Ok(own);
     }
     tools::ensure(&[&tools::LLVM_PROFDATA]).context("no llvm-profdata; run: rustup component add llvm-tools")?;
-    Ok(tools::folder().join("llvm-profdata"))
+    Ok(tools::folder().join(tools::PROFDATA_BINARY))
 }
 
 /// The formats of a profile change with LLVM's major version, and rustc may silently ignore one that it cannot read.
@@ -113,6 +113,16 @@ fn field<'a>(text: &'a str, label: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn installed_llvm_profdata_fits_the_release_toolchain() {
+        let compiler = output(Command::new("rustc").arg("-vV")).expect("rustc runs");
+        let major = llvm_major(&compiler).expect("an LLVM version");
+        let release = field(&compiler, "release:").expect("a release");
+        // A newer toolchain needs its own llvm-tools.
+        let is_release_toolchain = release.starts_with(env!("CARGO_PKG_RUST_VERSION"));
+        assert!(!is_release_toolchain || tools::PROFDATA_BINARY == format!("llvm-profdata-{major}"), "LLVM {major}");
+    }
 
     #[test]
     fn llvm_profdata_must_have_the_major_version_of_rustc() {

@@ -279,7 +279,13 @@ pub const INGRESS_BENCHMARK: &[&Tool] =
 /// What the training of the optimized build needs.
 pub const TRAINING: &[&Tool] = &[&NATS_SERVER, &NGINX, &H2LOAD, &IPROUTE, &CURL];
 /// For a toolchain without its own. The version is that of the release toolchain's LLVM.
-pub const LLVM_PROFDATA: Tool = conda("llvm-tools=22", &["llvm-profdata"], "merges the profile of the training");
+pub const LLVM_PROFDATA: Tool = Tool {
+    name: "LLVM of Debian unstable",
+    why: "merges the profile of the training",
+    probe: Probe::Installed(PROFDATA_BINARY),
+    source: Source::Unstable(|| install::with_own_libraries("llvm-packages", "llvm-23", &[PROFDATA_BINARY], "")),
+};
+pub const PROFDATA_BINARY: &str = "llvm-profdata-23";
 /// What the volume benchmark needs beyond the cluster tests.
 pub const VOLUME_BENCHMARK: &[&Tool] =
     &[&conda("minio-server", &["minio"], "the bucket of the volume benchmark"), &POSTGRESQL];

@@ -124,7 +124,7 @@ pub fn qemu() -> anyhow::Result<()> {
 }
 
 /// Unpacks packages of Debian unstable into `directory`, and writes a launcher for each of their `binaries`.
-fn with_own_libraries(directory: &str, packages: &str, binaries: &[&str], arguments: &str) -> anyhow::Result<()> {
+pub fn with_own_libraries(directory: &str, packages: &str, binaries: &[&str], arguments: &str) -> anyhow::Result<()> {
     use std::os::unix::fs::PermissionsExt;
     let script = format!(
         r#"#!/bin/sh
