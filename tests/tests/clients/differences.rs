@@ -35,6 +35,13 @@ pub const OF_CONTAINERS: &[Difference] = &[
 /// In the others.
 pub const OF_COMMANDS: &[Difference] = &[
     old("delete", r" from \{namespace\} namespace", "", "it does not say from which namespace something is deleted"),
+    old("describe", r"#(success|failure)=|(success|failure)Threshold=", "$1$2=", "it abbreviates a probe's thresholds"),
+    old(
+        "describe statefulset",
+        r"(?m)^ *(Service Name|Pod Management Policy|Persistent Volume Claim Retention Policy|WhenDeleted|WhenScaled):.*\n",
+        "",
+        "it does not show these fields yet",
+    ),
     old("run", r"(?m)^ *creationTimestamp: null\n| \{\}$", "", "it writes a time that is not known yet"),
     old("create", r#"(?m)^ *"?creationTimestamp"?: null,?\n| \{\}$"#, "", "it writes a time that is not known yet"),
     old("autoscale", r"(?m)^! Flag --cpu-percent has been deprecated.*\n", "", "the flag is not deprecated yet"),

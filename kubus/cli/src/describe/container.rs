@@ -131,7 +131,7 @@ fn describe_state(title: &str, state: &Value, out: &mut Description) {
 fn probe_text(probe: &Value) -> String {
     let or = |key: &str, default: i64| probe[key].as_i64().unwrap_or(default);
     let attributes = format!(
-        "delay={}s timeout={}s period={}s #success={} #failure={}",
+        "delay={}s timeout={}s period={}s successThreshold={} failureThreshold={}",
         or("initialDelaySeconds", 0),
         or("timeoutSeconds", 1),
         or("periodSeconds", 10),

@@ -14,12 +14,20 @@ pub(super) fn describe_stateful_set(set: &Value, pods: &[Value], out: &mut Descr
     out.field(0, "Selector", &selector_text(set).unwrap_or_default());
     out.labels("Labels", &metadata["labels"]);
     out.annotations("Annotations", &metadata["annotations"]);
+    out.field(0, "Service Name", &text(&spec["serviceName"]));
+    out.field(0, "Pod Management Policy", &text(&spec["podManagementPolicy"]));
     let (desired, total) = (number(&spec["replicas"]), number(&set["status"]["replicas"]));
     out.field(0, "Replicas", &format!("{desired} desired | {total} total"));
     let strategy = &spec["updateStrategy"];
     out.field(0, "Update Strategy", &text(&strategy["type"]));
     out.field_if(1, "Partition", &strategy["rollingUpdate"]["partition"]);
     out.field_if(1, "MaxUnavailable", &strategy["rollingUpdate"]["maxUnavailable"]);
+    let retention = &spec["persistentVolumeClaimRetentionPolicy"];
+    if retention.is_object() {
+        out.line(0, "Persistent Volume Claim Retention Policy:");
+        out.field(1, "WhenDeleted", &text(&retention["whenDeleted"]));
+        out.field(1, "WhenScaled", &text(&retention["whenScaled"]));
+    }
     out.field(0, "Pods Status", &phases_text(pods));
     pod_template::describe(&spec["template"], out);
     let claims = list(&spec["volumeClaimTemplates"]);
