@@ -6,7 +6,7 @@ mod scale;
 mod tcp;
 mod veth;
 
-use crate::measurement::{Measurement, print_value};
+use crate::measurement::{Measurement, median, print_value};
 use kubus_tests::{Cluster, images};
 use std::time::Duration;
 use tcp::TcpPath;
@@ -84,14 +84,9 @@ fn compare(paths: &[(&str, TcpPath)], span: Duration) -> anyhow::Result<()> {
             connections[i].extend(tcp.connections(ECHO, span)?.latencies().iter().copied());
         }
     }
-    let median = |rates: &Vec<f64>| {
-        let mut rates = rates.clone();
-        rates.sort_by(f64::total_cmp);
-        rates[rates.len() / 2]
-    };
-    let baseline = median(&rates[0]);
+    let baseline = median(rates[0].iter().copied());
     for ((name, _), rates) in paths.iter().zip(&rates) {
-        let rate = median(rates);
+        let rate = median(rates.iter().copied());
         let text = format!("{:.1} Gbit/s   vs veth pair: {:.2}x", rate * 8.0 / 1e9, rate / baseline);
         print_value(&format!("{name}: throughput, 1 stream"), text);
     }
