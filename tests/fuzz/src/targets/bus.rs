@@ -9,9 +9,10 @@ use kubus_proto::event::{Change, Changes};
 use kubus_proto::parts::{self, Whole};
 use kubus_proto::stream::{Frame, OpenStream, StreamTicket};
 use kubus_proto::{ApiRequest, ApiResponse, codec, typed};
+use kubus_storage::state::Object;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Asserts that a decoded message survives a round trip.
 fn assert_round_trip<T: DeserializeOwned + Serialize>(message: &T) {
@@ -116,15 +117,36 @@ pub static STREAM_FRAMES: Target = Target {
     ..PLAIN
 };
 
+/// A stored object with any content, as another member's snapshot can have it.
+fn stored(bytes: Bytes) -> Object {
+    let empty = json!({"bytes": "", "revision": 1, "uid": "", "scope": "", "hole": 0, "packed": ""});
+    let mut object: Object = serde_json::from_value(empty).expect("an object");
+    object.bytes = bytes;
+    object
+}
+
+fn assert_fields_decode_alone(value: &Value) {
+    let object = stored(codec::encode(value).expect("a value that was read can be stored").into());
+    for (name, field) in value.as_object().into_iter().flatten() {
+        assert_eq!(&object.decode_field(&[name]), field, "{name}");
+    }
+}
+
 pub static VALUES: Target = Target {
     name: "bus-values",
     form: Form::Bytes,
-    parsers: &[("lib/client/src/transcode.rs", "json_to_msgpack"), ("lib/client/src/transcode.rs", "msgpack_to_json")],
+    parsers: &[
+        ("apiserver/storage/src/state/object.rs", "decode_field"),
+        ("lib/client/src/transcode.rs", "json_to_msgpack"),
+        ("lib/client/src/transcode.rs", "msgpack_to_json"),
+    ],
     words: &["\u{1}", "\u{7f}"],
     memory_multiple: 400,
     run: |input| {
+        stored(Bytes::copy_from_slice(input)).decode_field(&["metadata", "name"]);
         if let Ok(value) = codec::decode::<Value>(input) {
             assert_msgpack_round_trip(&value);
+            assert_fields_decode_alone(&value);
         }
         let Ok(json) = transcode::msgpack_to_json(input) else { return };
         if let Ok(packed) = transcode::json_to_msgpack(&json) {
