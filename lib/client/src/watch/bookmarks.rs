@@ -6,20 +6,13 @@ use kubus_proto::event::Bookmark;
 use kubus_proto::{subject, typed};
 use std::sync::Arc;
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
 /// The newest bookmark. Dropping the last clone unsubscribes.
 #[derive(Clone)]
 pub(crate) struct Bookmarks {
     newest: watch::Receiver<Option<Arc<Bookmark>>>,
-    _task: Arc<StopOnDrop>,
-}
-
-struct StopOnDrop(tokio::task::AbortHandle);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+    _task: Arc<AbortOnDropHandle<()>>,
 }
 
 impl Bookmarks {
@@ -35,7 +28,7 @@ impl Bookmarks {
                 }
             }
         }));
-        Ok(Self { newest, _task: Arc::new(StopOnDrop(task.abort_handle())) })
+        Ok(Self { newest, _task: Arc::new(AbortOnDropHandle::new(task)) })
     }
 
     /// Returns an independent receiver.
