@@ -48,6 +48,8 @@ fn tolerated_bytes(facts: &Facts) -> u64 {
 pub struct Schedule {
     /// The waste that the last compaction could not remove, such as deleted files that are still open.
     residue_bytes: u64,
+    /// Whether the last compaction left waste, and the next is its repetition.
+    is_repeating: bool,
     attempted_at: Option<Instant>,
     /// See [`Compaction::rewritten_round`].
     pub rewritten_round: Option<String>,
@@ -67,10 +69,20 @@ impl Schedule {
         self.attempted_at = Some(now);
     }
 
+    /// Pods may have overwritten what a compaction had already moved, so one that leaves waste is repeated once.
     pub fn finish(&mut self, facts: &Facts, now: Instant) {
+        if self.is_worthwhile(facts) && !self.is_repeating {
+            *self = Self { is_repeating: true, attempted_at: Some(now), rewritten_round: None, ..*self };
+        } else {
+            self.accept_waste(facts, now);
+        }
+    }
+
+    /// Only further waste starts another compaction.
+    pub fn accept_waste(&mut self, facts: &Facts, now: Instant) {
         let is_compact = wasted_bytes(facts) <= tolerated_bytes(facts);
         let residue_bytes = if is_compact { 0 } else { wasted_bytes(facts) };
-        *self = Self { residue_bytes, attempted_at: Some(now), rewritten_round: None };
+        *self = Self { residue_bytes, attempted_at: Some(now), ..Self::default() };
     }
 }
 
@@ -228,10 +240,12 @@ mod tests {
     }
 
     #[test]
-    fn waste_that_a_compaction_has_left_starts_no_other() {
+    fn waste_that_two_compactions_have_left_starts_no_other() {
         let mut schedule = Schedule::default();
         let now = Instant::now();
         assert_eq!([1_500, 1_501].map(|data| schedule.is_due(&facts(data, 4_000), now)), [false, true]);
+        schedule.finish(&facts(1_600, 4_000), now);
+        assert!(schedule.is_due(&facts(1_600, 4_000), now + INTERVAL), "pods may have written meanwhile");
         schedule.finish(&facts(1_600, 4_000), now);
         let due = [2_100, 2_101, 1_000, 1_501].map(|data| schedule.is_due(&facts(data, 4_000), now + INTERVAL));
         assert_eq!(due, [false, true, false, true]);

@@ -132,9 +132,12 @@ impl Upkeep {
             }
             return Ok(());
         }
-        // Other failures would only recur, and cost space each time.
         let facts = self.facts(image, size)?;
-        self.compactions.finish(&facts, Instant::now());
+        match result {
+            Ok(()) => self.compactions.finish(&facts, Instant::now()),
+            // Other failures would only recur, and cost space each time.
+            Err(_) => self.compactions.accept_waste(&facts, Instant::now()),
+        }
         result
     }
 
