@@ -22,6 +22,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
 /// The pause before the one retry of rejected credentials.
 const REFUSAL_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -48,16 +49,10 @@ pub(crate) struct Connection {
     pub(super) heartbeat: Duration,
     pub(super) link: watch::Sender<Link>,
     pub(super) manager: Manager,
-    dispatcher: tokio::task::AbortHandle,
+    /// It holds a subscription, which would keep the connection open.
+    _dispatcher: AbortOnDropHandle<()>,
     bookmarks: tokio::sync::OnceCell<Bookmarks>,
     pub(super) hubs: crate::watch::Hubs,
-}
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        // The task holds a subscription, which would keep the connection open.
-        self.dispatcher.abort();
-    }
 }
 
 impl Connection {
@@ -91,7 +86,7 @@ impl Connection {
             nats: None,
             read_subject: subject::api(identity, subject::Route::Read).into(),
             write_subject: subject::api(identity, subject::Route::Write).into(),
-            dispatcher: tokio::spawn(kubus_os::panics::fatal(replies.clone().dispatch(inbox))).abort_handle(),
+            _dispatcher: AbortOnDropHandle::new(tokio::spawn(kubus_os::panics::fatal(replies.clone().dispatch(inbox)))),
             identity: identity.to_owned(),
             servers: servers.to_owned(),
             replies,
