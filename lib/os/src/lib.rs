@@ -14,5 +14,6 @@ pub mod open_files;
 pub mod panics;
 pub mod process;
 pub mod retry;
+pub mod sock_diag;
 pub mod starvation;
 pub mod subprocess;

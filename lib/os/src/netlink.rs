@@ -2,11 +2,15 @@
 //! <https://www.kernel.org/doc/html/latest/userspace-api/netlink/intro.html>
 
 use nix::libc;
+use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket};
 use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::AsRawFd;
 
 /// Size of the header that precedes a message's content.
 pub const HEADER_BYTES: usize = size_of::<libc::nlmsghdr>();
 const ATTRIBUTE_HEADER_BYTES: usize = size_of::<libc::nlattr>();
+const RESPONSE_LIMIT_BYTES: usize = 2_048;
 
 /// A request to the kernel.
 pub fn request(kind: u16, flags: u16, content: &[u8]) -> Vec<u8> {
@@ -14,6 +18,26 @@ pub fn request(kind: u16, flags: u16, content: &[u8]) -> Vec<u8> {
     let flags = flags | libc::NLM_F_REQUEST as u16;
     let sequence_and_port = [0; 8];
     [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &sequence_and_port, content].concat()
+}
+
+/// A request that has no result, and to which the kernel would otherwise not respond.
+pub fn acknowledged_request(kind: u16, flags: i32, content: &[u8]) -> Vec<u8> {
+    request(kind, (flags | libc::NLM_F_ACK) as u16, content)
+}
+
+/// Returns the content of the one message with which the kernel responds, or its error.
+pub fn exchange(protocol: SockProtocol, request: &[u8]) -> io::Result<Vec<u8>> {
+    let socket = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)?;
+    send(socket.as_raw_fd(), request, MsgFlags::empty())?;
+    // The kernel has queued its response by now.
+    let mut response = [0; RESPONSE_LIMIT_BYTES];
+    let length = recv(socket.as_raw_fd(), &mut response, MsgFlags::MSG_DONTWAIT)?;
+    let (kind, content, _) = next_message(&response[..length]).ok_or(io::ErrorKind::InvalidData)?;
+    // An acknowledgement is an error with the number zero.
+    match content.first_chunk().copied().map(i32::from_ne_bytes) {
+        Some(error @ ..0) if i32::from(kind) == libc::NLMSG_ERROR => Err(io::Error::from_raw_os_error(-error)),
+        _ => Ok(content.to_vec()),
+    }
 }
 
 /// An attribute with its padding.

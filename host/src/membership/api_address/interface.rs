@@ -4,12 +4,10 @@
 
 use anyhow::Context;
 use kubus_os::arp::{Interface, Packet};
-use kubus_os::netlink::{self, HEADER_BYTES, attribute};
+use kubus_os::netlink::{self, acknowledged_request, attribute};
 use nix::libc;
-use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket};
-use std::io;
+use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
 use std::net::{IpAddr, Ipv4Addr};
-use std::os::fd::AsRawFd;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
@@ -52,33 +50,16 @@ fn address_fields(interface_index: u32, address: Ipv4Addr) -> Vec<u8> {
     fields
 }
 
-fn acknowledged_request(kind: u16, flags: i32, content: &[u8]) -> Vec<u8> {
-    netlink::request(kind, (flags | libc::NLM_F_ACK) as u16, content)
-}
-
 async fn execute(request: Vec<u8>) -> anyhow::Result<()> {
     let response = async {
         let turn = REQUEST_ORDER.lock().await;
         let exchange = move || {
             let _turn = turn;
-            exchange(&request)
+            netlink::exchange(SockProtocol::NetlinkRoute, &request).map(drop)
         };
         tokio::task::spawn_blocking(exchange).await
     };
     Ok(tokio::time::timeout(REQUEST_TIMEOUT, response).await.context("the kernel has not responded")???)
-}
-
-fn exchange(request: &[u8]) -> io::Result<()> {
-    let socket = socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute)?;
-    send(socket.as_raw_fd(), request, MsgFlags::empty())?;
-    // The kernel has queued its response by now: a header, then zero or a negative error number.
-    let mut response = [0; HEADER_BYTES + size_of::<i32>()];
-    recv(socket.as_raw_fd(), &mut response, MsgFlags::MSG_DONTWAIT)?;
-    let [.., a, b, c, d] = response;
-    match i32::from_ne_bytes([a, b, c, d]) {
-        0 => Ok(()),
-        error => Err(io::Error::from_raw_os_error(-error)),
-    }
 }
 
 /// Broadcasts an ARP announcement, which updates the neighbours' caches.
@@ -91,6 +72,7 @@ pub fn announce(interface: &Interface, address: Ipv4Addr) -> anyhow::Result<()> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io;
 
     #[test]
     fn request_matches_that_of_iproute2() {
