@@ -166,6 +166,10 @@ async fn probe(address: SocketAddr) -> bool {
     let attempt = async |number: u32| {
         sleep(limit / ATTEMPTS * number).await;
         let mut stream = TcpStream::connect(address).await?;
+        // A host that is still giving up the address reaches its own gateway.
+        if stream.local_addr()?.ip() == address.ip() {
+            return Err(std::io::ErrorKind::AddrInUse.into());
+        }
         // The gateway may reset the connection, since this is no TLS.
         _ = stream.write_all(&[0; LARGE_BYTES]).await;
         _ = link::reaction(stream).await;
