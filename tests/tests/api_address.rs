@@ -5,13 +5,57 @@ use kubus_tests::cluster::program;
 use kubus_tests::testbed::{Host, Link, Size, Testbed, command};
 use kubus_tests::{testbed, tools};
 use nix::sys::signal::Signal;
-use std::process::Command;
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 /// Longer than the Lease, than an election timeout, and than release 0.3.0 kept a route or the address.
 const STALL: Duration = Duration::from_millis(1_800);
 /// Below the ephemeral ports, and so free in the test's own network namespace.
 const WATCH_PORT: &str = "20443";
+
+/// Opens a watch that sends nothing, so that only a reset ends it.
+fn idle_watch(testbed: &Testbed, address: &str) -> Child {
+    testbed
+        .kubus(&["create", "clusterrolebinding", "idle", "--clusterrole=view", "--serviceaccount=default:default"])
+        .unwrap();
+    let token = testbed.kubus(&["create", "token", "default"]).unwrap();
+    let mut watch = Command::new("curl")
+        .args(["--silent", "--fail", "--insecure", "--noproxy", "*", "--http1.1", "--no-keepalive", "--no-buffer"])
+        .args(["--oauth2-bearer", token.trim(), "--local-port", WATCH_PORT, "--output", "/dev/null"])
+        .arg(format!("https://{address}:6443/api/v1/namespaces?watch=1"))
+        .spawn()
+        .unwrap();
+    let lease = ["get", "lease", "kubus-api-address", "--namespace=kube-system", "--output=yaml"];
+    testbed.wait("the watch in the Lease", || Ok(testbed.kubus(&lease)?.contains(&format!(":{WATCH_PORT}")))).unwrap();
+    assert!(watch.try_wait().unwrap().is_none());
+    watch
+}
+
+fn await_reset(testbed: &Testbed, mut watch: Child) {
+    testbed.wait("the reset of the watch", || Ok(watch.try_wait()?.is_some())).unwrap();
+    assert!(!watch.wait().unwrap().success());
+}
+
+#[test]
+fn holder_that_regains_the_api_address_resets_its_stalled_connections() {
+    let size = Size { control_planes: 1, ..Size::default() };
+    let testbed = Testbed::up(size, program("kubus").parent().unwrap()).unwrap();
+    let host = &testbed.hosts[0];
+    let [a, b, c, _] = host.address.octets();
+    let address = format!("{a}.{b}.{c}.100");
+    host.kubus(&["up", "--api-address", &address]).unwrap();
+    let watch = idle_watch(&testbed, &address);
+
+    testbed::drop_incoming(host, &format!("tcp sport {WATCH_PORT}")).unwrap();
+    testbed.kubus(&["create", "namespace", "undelivered"]).unwrap();
+    host.signal("nats-1", Signal::SIGSTOP).unwrap();
+    testbed
+        .wait("the loss of the address", || Ok(host.supervisor_log().contains("Giving up the API address")))
+        .unwrap();
+    testbed.heal().unwrap();
+    host.signal("nats-1", Signal::SIGCONT).unwrap();
+    await_reset(&testbed, watch);
+}
 
 #[test]
 fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
@@ -70,27 +114,12 @@ fn the_api_address_leaves_a_host_that_is_unplugged_or_frozen() {
     let first = holder(&first.name);
     testbed.heal().unwrap();
 
-    // It sends nothing, so only a reset ends it.
-    testbed
-        .kubus(&["create", "clusterrolebinding", "idle", "--clusterrole=view", "--serviceaccount=default:default"])
-        .unwrap();
-    let token = testbed.kubus(&["create", "token", "default"]).unwrap();
-    let mut idle_watch = Command::new("curl")
-        .args(["--silent", "--fail", "--insecure", "--noproxy", "*", "--http1.1", "--no-keepalive", "--no-buffer"])
-        .args(["--oauth2-bearer", token.trim(), "--local-port", WATCH_PORT, "--output", "/dev/null"])
-        .arg(format!("https://{address}:6443/api/v1/namespaces?watch=1"))
-        .spawn()
-        .unwrap();
-    let lease = ["get", "lease", "kubus-api-address", "--namespace=kube-system", "--output=yaml"];
-    testbed.wait("the watch in the Lease", || Ok(testbed.kubus(&lease)?.contains(&format!(":{WATCH_PORT}")))).unwrap();
-    assert!(idle_watch.try_wait().unwrap().is_none());
-
+    let watch = idle_watch(&testbed, &address);
     let began = Instant::now();
     first.set_link(&Link { is_cut: true, ..Link::default() }).unwrap();
     let second = holder(&first.name);
     println!("kubectl worked again after {:.1?}", began.elapsed());
-    testbed.wait("the reset of the watch", || Ok(idle_watch.try_wait()?.is_some())).unwrap();
-    assert!(!idle_watch.wait().unwrap().success());
+    await_reset(&testbed, watch);
 
     testbed.heal().unwrap();
     second.freeze(true).unwrap();

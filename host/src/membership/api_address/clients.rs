@@ -3,7 +3,11 @@
 //!
 //! The holder lists its clients in the Lease. Its successor sends each a TCP acknowledgement with wrong numbers. The client
 //! responds with the right ones, and the successor's kernel, which does not know the connection, resets it. CTDB does the same.
+//!
+//! A host that gets the address back keeps its connections, except those that have retransmitted meanwhile. TCP's backoff
+//! would stall them for as long again as the address was gone.
 
+use kubus_os::sock_diag;
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, bind, sendto, socket};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -20,6 +24,8 @@ const LIST_INTERVAL: Duration = Duration::from_secs(2);
 const LIST_SHARE: u32 = 30;
 /// The most clients in the Lease. Others wait for their own keepalive.
 const CLIENT_LIMIT: usize = 512;
+/// After this many retransmissions, the next are over 3 s apart.
+const STALLED_RETRANSMISSIONS: u32 = 4;
 /// A state in `/proc/net/tcp`.
 const ESTABLISHED: &str = "01";
 const TCP_PROTOCOL: u16 = 6;
@@ -37,11 +43,8 @@ impl Clients {
         loop {
             let count = connection_count();
             let began = Instant::now();
-            // A gateway may listen on IPv6 for both families.
-            let read =
-                || ["/proc/net/tcp", "/proc/net/tcp6"].map(std::fs::read_to_string).into_iter().flatten().collect();
-            let table: String = tokio::task::spawn_blocking(read).await.unwrap_or_default();
-            let mut clients = connected_to(&table, address);
+            let mut clients: Vec<_> =
+                connections_at(address).await.iter().map(|connection| connection.client).collect();
             clients.sort_unstable();
             let has_clients = !clients.is_empty();
             self.own.send_if_modified(|known| std::mem::replace(known, clients) != *known);
@@ -66,6 +69,22 @@ impl Clients {
     pub fn inherit(&self, listed: &str) {
         let clients = listed.split(' ').filter_map(|client| client.parse().ok()).take(CLIENT_LIMIT);
         self.inherited.send_replace(clients.collect());
+    }
+
+    /// The host must have `address`. Its reset may be lost, so it then treats the client like an inherited one.
+    pub async fn abort_stalled(&self, address: SocketAddrV4) {
+        let connections = connections_at(address).await.into_iter();
+        for Connection { client, .. } in
+            connections.filter(|connection| connection.retransmissions >= STALLED_RETRANSMISSIONS)
+        {
+            // It fails if the connection has just ended, or if the kernel cannot do this.
+            if sock_diag::abort(address.into(), client.into()).is_ok() {
+                self.inherited.send_modify(|inherited| {
+                    inherited.insert(0, client);
+                    inherited.truncate(CLIENT_LIMIT);
+                });
+            }
+        }
     }
 
     /// The host must have `address`, and have announced it. A connection that it does know is not harmed.
@@ -94,14 +113,29 @@ fn connection_count() -> Option<u64> {
     names.zip(values).find(|(name, _)| *name == "CurrEstab")?.1.parse().ok()
 }
 
-/// The peers of the connections at `address` in the kernel's table.
-fn connected_to(table: &str, address: SocketAddrV4) -> Vec<SocketAddrV4> {
-    let peer = |line: &str| {
-        let mut fields = line.split_whitespace().skip(1);
-        let (local, remote, state) = (fields.next()?, fields.next()?, fields.next()?);
-        (state == ESTABLISHED && parse_endpoint(local)? == address).then(|| parse_endpoint(remote))?
-    };
-    table.lines().filter_map(peer).take(CLIENT_LIMIT).collect()
+struct Connection {
+    client: SocketAddrV4,
+    /// Since the last acknowledgement.
+    retransmissions: u32,
+}
+
+async fn connections_at(address: SocketAddrV4) -> Vec<Connection> {
+    // A gateway may listen on IPv6 for both families.
+    let read = || ["/proc/net/tcp", "/proc/net/tcp6"].map(std::fs::read_to_string).into_iter().flatten().collect();
+    let table: String = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+    table.lines().filter_map(|line| parse_connection(line, address)).take(CLIENT_LIMIT).collect()
+}
+
+/// `None` unless this line of the kernel's table is an established connection at `address`.
+fn parse_connection(line: &str, address: SocketAddrV4) -> Option<Connection> {
+    let mut fields = line.split_whitespace().skip(1);
+    let (local, remote, state) = (fields.next()?, fields.next()?, fields.next()?);
+    if state != ESTABLISHED || parse_endpoint(local)? != address {
+        return None;
+    }
+    // The queues and the timer come first.
+    let retransmissions = u32::from_str_radix(fields.nth(2)?, 16).ok()?;
+    Some(Connection { client: parse_endpoint(remote)?, retransmissions })
 }
 
 /// The table prints each four bytes of an address as a number of the host. A mapped IPv4 address is in the last four.

@@ -94,6 +94,9 @@ impl Holder<'_> {
                 Err(error) if failures == FAILURES_LIMIT => return Err(error),
                 Err(_) => failures += 1,
             }
+            if round == 0 {
+                self.clients.abort_stalled(self.address).await;
+            }
             if announces && is_new {
                 // Without this, the clients only notice later.
                 _ = self.clients.reset_inherited(self.address);
