@@ -26,6 +26,9 @@ const SMALLEST_FILE_BYTES: u64 = 1 << 20;
 const STEP_BYTES: u64 = 16 << 20;
 /// The time between two attempts.
 const INTERVAL: Duration = Duration::from_secs(15);
+/// Each compaction in a row that leaves waste multiplies that time, up to the limit.
+const BACKOFF_FACTOR: u32 = 4;
+const BACKOFF_LIMIT: Duration = Duration::from_hours(24);
 /// How long a step waits for the standby's next round, and how often it looks.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(60);
 const ROUND_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -34,9 +37,18 @@ fn wasted_bytes(facts: &Facts) -> u64 {
     facts.usage.data_bytes.saturating_sub(facts.live_bytes)
 }
 
+pub fn is_worthwhile(facts: &Facts) -> bool {
+    wasted_bytes(facts) > tolerated_bytes(facts)
+}
+
 /// Whether the snapshot for a standby that is down costs more than the full copy that it saves.
 pub fn is_snapshot_too_costly(facts: &Facts) -> bool {
     wasted_bytes(facts) > 2 * tolerated_bytes(facts)
+}
+
+/// Whether a compaction must not wait for its turn or for a round, or the pods' writes would soon fail.
+pub fn is_urgent(facts: &Facts) -> bool {
+    facts.is_filling_up() && is_snapshot_too_costly(facts)
 }
 
 fn tolerated_bytes(facts: &Facts) -> u64 {
@@ -44,12 +56,15 @@ fn tolerated_bytes(facts: &Facts) -> u64 {
 }
 
 /// Decides when one volume is compacted.
+///
+/// A compaction may leave waste for good, such as deleted files that are still open, or only because pods wrote beside it.
+/// The two look the same, so such waste is tried again, ever more rarely.
 #[derive(Debug, Default)]
 pub struct Schedule {
-    /// The waste that the last compaction could not remove, such as deleted files that are still open.
+    /// The waste that the last compaction has left.
     residue_bytes: u64,
-    /// Whether the last compaction left waste, and the next is its repetition.
-    is_repeating: bool,
+    /// How long the residue alone starts no compaction.
+    backoff: Duration,
     attempted_at: Option<Instant>,
     /// See [`Compaction::rewritten_round`].
     pub rewritten_round: Option<String>,
@@ -58,31 +73,25 @@ pub struct Schedule {
 impl Schedule {
     pub fn is_due(&mut self, facts: &Facts, now: Instant) -> bool {
         self.residue_bytes = self.residue_bytes.min(wasted_bytes(facts));
-        self.is_worthwhile(facts) && self.attempted_at.is_none_or(|time| now - time >= INTERVAL)
-    }
-
-    pub fn is_worthwhile(&self, facts: &Facts) -> bool {
-        wasted_bytes(facts) > self.residue_bytes + tolerated_bytes(facts)
+        if wasted_bytes(facts) > self.residue_bytes + tolerated_bytes(facts) {
+            self.backoff = Duration::ZERO;
+        }
+        let pause = if is_urgent(facts) { self.backoff } else { self.backoff.max(INTERVAL) };
+        is_worthwhile(facts) && self.attempted_at.is_none_or(|time| now - time >= pause)
     }
 
     pub fn postpone(&mut self, now: Instant) {
         self.attempted_at = Some(now);
     }
 
-    /// Pods may have overwritten what a compaction had already moved, so one that leaves waste is repeated once.
+    /// Records a compaction that has ended or failed.
     pub fn finish(&mut self, facts: &Facts, now: Instant) {
-        if self.is_worthwhile(facts) && !self.is_repeating {
-            *self = Self { is_repeating: true, attempted_at: Some(now), rewritten_round: None, ..*self };
-        } else {
-            self.accept_waste(facts, now);
+        let backoff = (self.backoff * BACKOFF_FACTOR).clamp(INTERVAL, BACKOFF_LIMIT);
+        *self = Self { attempted_at: Some(now), ..Self::default() };
+        if is_worthwhile(facts) {
+            self.residue_bytes = wasted_bytes(facts);
+            self.backoff = backoff;
         }
-    }
-
-    /// Only further waste starts another compaction.
-    pub fn accept_waste(&mut self, facts: &Facts, now: Instant) {
-        let is_compact = wasted_bytes(facts) <= tolerated_bytes(facts);
-        let residue_bytes = if is_compact { 0 } else { wasted_bytes(facts) };
-        *self = Self { residue_bytes, attempted_at: Some(now), ..Self::default() };
     }
 }
 
@@ -112,7 +121,7 @@ fn duplicate_bytes(files: &File) -> io::Result<u64> {
 /// A compaction gains nothing until it has moved a whole extent, and must leave the pods as much room again.
 fn require_room(facts: &Facts) -> io::Result<()> {
     let length = facts.usage.length_bytes;
-    if length.saturating_sub(facts.usage.used_bytes()) < EXTENT_LIMIT_BYTES.min(length / 10) + STEP_BYTES {
+    if length.saturating_sub(facts.usage.taken_bytes()) < EXTENT_LIMIT_BYTES.min(length / 10) + STEP_BYTES {
         return Err(io::Error::other(
             "the volume is too full to be compacted; expand the claim, or free the node's disk",
         ));
@@ -239,21 +248,50 @@ mod tests {
         }
     }
 
+    /// The seconds until waste that a compaction has just left starts another.
+    fn pause(schedule: &mut Schedule, data: u64, now: &mut Instant) -> u64 {
+        let finished = *now;
+        schedule.finish(&facts(data, 4_000), finished);
+        while !schedule.is_due(&facts(1_600, 4_000), *now) {
+            *now += INTERVAL;
+        }
+        (*now - finished).as_secs()
+    }
+
     #[test]
-    fn waste_that_two_compactions_have_left_starts_no_other() {
-        let mut schedule = Schedule::default();
-        let now = Instant::now();
+    fn remaining_waste_is_retried_with_backoff_until_a_compaction_succeeds() {
+        let (mut schedule, mut now) = (Schedule::default(), Instant::now());
+        let pauses = [1_600; 9].map(|data| pause(&mut schedule, data, &mut now));
+        assert_eq!(pauses, [15, 60, 240, 960, 3_840, 15_360, 61_440, 86_400, 86_400]);
+        assert_eq!([1_100, 1_600, 1_600].map(|data| pause(&mut schedule, data, &mut now)), [15, 15, 60]);
+    }
+
+    #[test]
+    fn further_waste_does_not_wait_for_the_backoff() {
+        let (mut schedule, now) = (Schedule::default(), Instant::now());
         assert_eq!([1_500, 1_501].map(|data| schedule.is_due(&facts(data, 4_000), now)), [false, true]);
         schedule.finish(&facts(1_600, 4_000), now);
-        assert!(schedule.is_due(&facts(1_600, 4_000), now + INTERVAL), "pods may have written meanwhile");
         schedule.finish(&facts(1_600, 4_000), now);
-        let due = [2_100, 2_101, 1_000, 1_501].map(|data| schedule.is_due(&facts(data, 4_000), now + INTERVAL));
-        assert_eq!(due, [false, true, false, true]);
+        let due = [2_100, 2_101].map(|data| schedule.is_due(&facts(data, 4_000), now + INTERVAL));
+        assert_eq!(due, [false, true]);
+        assert_eq!(pause(&mut schedule, 1_600, &mut Instant::now()), 15, "the backoff starts again");
+    }
+
+    #[test]
+    fn volume_that_fills_with_waste_is_compacted_without_a_pause() {
+        let (mut schedule, now) = (Schedule::default(), Instant::now());
+        schedule.postpone(now);
+        assert_eq!([2_730, 2_731].map(|data| schedule.is_due(&facts(data, 4_096), now)), [false, true]);
+        schedule.finish(&facts(2_731, 4_096), now);
+        assert!(!schedule.is_due(&facts(2_731, 4_096), now), "a failure is not repeated at once");
     }
 
     #[test]
     fn compaction_continues_only_with_room_for_an_extent() {
         assert!(require_room(&facts(1_600, 1_700)).is_err());
-        assert!(require_room(&facts(1_600, 1_750)).is_ok());
+        let mut roomy = facts(1_600, 1_750);
+        assert!(require_room(&roomy).is_ok());
+        roomy.usage.metadata_chunk_bytes = 64 << 20;
+        assert!(require_room(&roomy).is_err());
     }
 }

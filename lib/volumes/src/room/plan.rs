@@ -52,8 +52,16 @@ impl Facts {
 
     /// Whether it is close to the most that it can grow to.
     pub fn is_cramped(&self) -> bool {
-        let longest = self.bounded(u64::MAX).max(self.usage.length_bytes);
-        longest.saturating_sub(self.usage.used_bytes()) < HEADROOM_BYTES.min(self.size.bytes / 2)
+        self.longest_bytes().saturating_sub(self.usage.taken_bytes()) < HEADROOM_BYTES.min(self.size.bytes / 2)
+    }
+
+    /// Whether two thirds of the most that it can grow to are taken.
+    pub fn is_filling_up(&self) -> bool {
+        self.usage.taken_bytes() > self.longest_bytes() / 3 * 2
+    }
+
+    fn longest_bytes(&self) -> u64 {
+        self.bounded(u64::MAX).max(self.usage.length_bytes)
     }
 
     /// The shortest length that needs no chunk to be given up.
@@ -72,7 +80,7 @@ impl Facts {
     }
 
     fn needed_reservation(&self) -> u64 {
-        let with_headroom = (self.usage.used_bytes() + HEADROOM_BYTES).next_multiple_of(STEP_BYTES);
+        let with_headroom = (self.usage.taken_bytes() + HEADROOM_BYTES).next_multiple_of(STEP_BYTES);
         with_headroom.max(self.occupied_bytes() + LEAST_MARGIN_BYTES).max(self.shortest_bytes())
     }
 
@@ -97,7 +105,7 @@ impl Facts {
         let margin = usage.data_bytes.min(size.bytes).clamp(LEAST_MARGIN_BYTES, MOST_MARGIN_BYTES);
         // Free space in chunks of data is of no use to metadata. Fragmented data would take any other room that it gets.
         let for_metadata = if self.lacks_metadata() { self.occupied_bytes() + LEAST_MARGIN_BYTES } else { 0 };
-        self.bounded(for_files.max(usage.used_bytes() + margin).max(for_metadata))
+        self.bounded(for_files.max(usage.taken_bytes() + margin).max(for_metadata))
     }
 
     /// Whether the image has many blocks on the node's disk that deleted data has left.
@@ -120,7 +128,7 @@ pub fn initial(size: Size, spare_bytes: u64) -> Layout {
 }
 
 pub fn widest(facts: &Facts) -> Layout {
-    facts.with_length(facts.bounded(u64::MAX).max(facts.usage.length_bytes))
+    facts.with_length(facts.longest_bytes())
 }
 
 pub fn next(facts: &Facts) -> Layout {
@@ -137,7 +145,7 @@ fn next_length(facts: &Facts) -> u64 {
     }
     let wanted = facts.wanted_length();
     if wanted > length {
-        let step = (length.saturating_sub(usage.used_bytes()) / 4).max(STEP_BYTES);
+        let step = (length.saturating_sub(usage.taken_bytes()) / 4).max(STEP_BYTES);
         let reaches_size = length < size.bytes && wanted >= size.bytes;
         let is_urgent = facts.lacks_metadata() && length < facts.occupied_bytes() && wanted - length >= STEP_BYTES;
         return if wanted - length >= step || reaches_size || is_urgent { wanted } else { length };
@@ -221,6 +229,17 @@ mod tests {
             fragmented.usage.metadata_bytes = metadata * MEBIBYTE;
             assert_eq!(planned(fragmented)[0], expected, "{metadata}");
         }
+    }
+
+    #[test]
+    fn free_space_for_metadata_is_no_room_for_data() {
+        let with_metadata_chunks = |data, length| {
+            let mut facts = facts(1_000, length, data, 300, Changing);
+            facts.usage.metadata_chunk_bytes = 264 * MEBIBYTE;
+            facts
+        };
+        assert_eq!([3_480, 3_481].map(|data| with_metadata_chunks(data, 4_000).is_cramped()), [false, true]);
+        assert_eq!(planned(with_metadata_chunks(1_000, 1_700)), [2_264, 1_520]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Keeps the room of one sized volume while the node agent runs.
 
-use super::compact::{Compaction, Schedule, is_snapshot_too_costly};
+use super::compact::{Compaction, Schedule, is_snapshot_too_costly, is_urgent, is_worthwhile};
 use super::plan::{self, Activity, Facts};
 use super::tracker::Tracker;
 use super::usage::{Usage, live_bytes};
@@ -64,14 +64,22 @@ impl Upkeep {
         let counted = if self.tracker.is_count_due(&facts, Instant::now()) { self.count(&image, size) } else { Ok(()) };
         let facts = self.adjust(&image, size)?;
         counted?;
-        if facts.is_cramped() && self.standby_checked_at.is_none_or(|time| time.elapsed() >= IDLE_INTERVAL) {
-            self.standby_checked_at = Some(Instant::now());
-            crate::standby::drop_snapshots(&self.volume)?;
+        if facts.is_cramped() {
+            self.give_up_snapshots()?;
         }
         if self.compactions.is_due(&facts, Instant::now()) {
             self.compact(&image, size)?;
         }
         Ok(if facts.activity == Activity::Idle { IDLE_INTERVAL } else { BUSY_INTERVAL })
+    }
+
+    /// Deletes the snapshots for the standby. This fails while a slow round is still sending one.
+    fn give_up_snapshots(&mut self) -> io::Result<()> {
+        if self.standby_checked_at.is_none_or(|time| time.elapsed() >= IDLE_INTERVAL) {
+            self.standby_checked_at = Some(Instant::now());
+            crate::standby::drop_snapshots(&self.volume)?;
+        }
+        Ok(())
     }
 
     /// `None` unless it is a mounted Btrfs volume.
@@ -127,17 +135,12 @@ impl Upkeep {
         {
             self.compactions.postpone(Instant::now());
             if kind == io::ErrorKind::TimedOut && is_snapshot_too_costly(&self.facts(image, size)?) {
-                // This fails while a slow round is still sending it.
-                _ = crate::standby::drop_snapshots(&self.volume);
+                _ = self.give_up_snapshots();
             }
             return Ok(());
         }
         let facts = self.facts(image, size)?;
-        match result {
-            Ok(()) => self.compactions.finish(&facts, Instant::now()),
-            // Other failures would only recur, and cost space each time.
-            Err(_) => self.compactions.accept_waste(&facts, Instant::now()),
-        }
+        self.compactions.finish(&facts, Instant::now());
         result
     }
 
@@ -152,10 +155,16 @@ impl Upkeep {
     fn run_compaction(&mut self, compaction: &mut Compaction, image: &Image, size: SizeSource<'_>) -> io::Result<()> {
         self.count(image, size)?;
         let before = self.facts(image, size)?;
-        if !self.compactions.is_worthwhile(&before) {
+        if !is_worthwhile(&before) {
             return Ok(());
         }
-        compaction.run(&before, || self.adjust(image, size))?;
+        compaction.run(&before, || {
+            let facts = self.adjust(image, size)?;
+            if facts.is_cramped() || is_urgent(&facts) {
+                _ = self.give_up_snapshots();
+            }
+            Ok(facts)
+        })?;
         let gained_bytes = before.usage.data_bytes.saturating_sub(self.facts(image, size)?.usage.data_bytes);
         tracing::info!(directory = %self.volume.directory().display(), gained_bytes, "compacted a Btrfs volume");
         Ok(())

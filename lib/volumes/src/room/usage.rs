@@ -53,6 +53,11 @@ impl Usage {
     pub fn used_bytes(self) -> u64 {
         self.data_bytes + self.metadata_bytes
     }
+
+    /// What new data cannot use. That includes the free part of the chunks for metadata.
+    pub fn taken_bytes(self) -> u64 {
+        self.data_bytes + self.metadata_chunk_bytes
+    }
 }
 
 /// Where the kernel has the counters and settings of a mounted image.
