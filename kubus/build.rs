@@ -9,16 +9,10 @@ use std::process::Command;
 const REFERENCES: [&str; 4] = ["HEAD", "refs/heads", "packed-refs", "reftable"];
 /// Identical code folding. Crates and codegen units each compile their own copies of generic functions and drop glue.
 const FOLD_IDENTICAL_CODE: &str = "-Wl,--icf=all";
-/// Links the binary at a fixed address, as Kubernetes' binaries are. Otherwise each of a host's seven processes relocates
-/// a private copy of 4 MB of tables. The heap, the stacks and the libraries keep their random addresses.
-const FIXED_ADDRESS: &str = "-no-pie";
 
 fn main() {
     println!("cargo::rerun-if-changed=COMMIT");
     println!("cargo::rustc-env=KUBUS_COMMIT={}", from_archive().or_else(from_clone).unwrap_or_default());
-    if linker_accepts(FIXED_ADDRESS) == Some(true) {
-        println!("cargo::rustc-link-arg-bin=kubus={FIXED_ADDRESS}");
-    }
     // Not with debug info: a profile would charge a folded function to any of its names.
     let is_plain_release =
         env::var("PROFILE").as_deref() == Ok("release") && env::var("DEBUG").as_deref() == Ok("false");
