@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The commit of the last release.
-const LAST_RELEASE: &str = "c963ec0c";
-const LAST_VERSION: &str = "0.5.0";
+const LAST_RELEASE: &str = "85ff6275";
+const LAST_VERSION: &str = "0.6.0";
 
 /// Runs the upgrade tests.
 pub fn run() -> anyhow::Result<()> {

@@ -34,7 +34,7 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// Refuses to replace the processes of too old a release one at a time. The old release conducts its own upgrade, and
 /// this command is the step that it leaves to the new binary, whether from `kubus upgrade`, `host.sh` or a package.
-async fn check_running_release(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
+fn check_running_release(home: &Home) -> anyhow::Result<()> {
     let names = process::known(home);
     let mut components = names.iter().filter(|name| !name.starts_with("nats-"));
     let Some(pid) = components.find_map(|name| process::running(home, name)) else { return Ok(()) };
@@ -43,20 +43,14 @@ async fn check_running_release(spec: &ClusterSpec, home: &Home) -> anyhow::Resul
     command.arg("--version");
     // A restart may be what repairs a host whose process has just exited, or whose binary is broken.
     let Ok(version) = process::output(command) else { return Ok(()) };
-    release::check_rolling_upgrade(&version)?;
-    // A worker may not read the CRD, and converts nothing.
-    if spec.is_control_plane() && release::may_be_unconverted(&version) {
-        let bus = connection::connect_within(home, RESTART_TIMEOUT).await.context(release::UNCHECKED)?;
-        release::check_converted(&bus).await?;
-    }
-    Ok(())
+    release::check_rolling_upgrade(&version)
 }
 
 /// Restarts all processes.
 pub async fn run(home: &Home) -> anyhow::Result<()> {
     // Checked first, because a missing home cannot be locked.
     let before = ClusterSpec::existing(home)?;
-    check_running_release(&before, home).await?;
+    check_running_release(home)?;
     let is_upgrade = installation::host::is_unconfirmed(home);
     // A node that is not Ready now, because its Docker daemon is down, says nothing about the binaries.
     let ready_before = if is_upgrade { ready_nodes(&before, home).await.unwrap_or_default() } else { Vec::new() };

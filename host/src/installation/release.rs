@@ -2,13 +2,8 @@
 
 use crate::pipe;
 use anyhow::{Context, ensure};
-use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kubus_api::ObjectMeta;
-use kubus_api::settings::{DEFINITION, HOSTS_UPGRADED};
-use kubus_client::{Api, Bus, DynamicObject};
 use kubus_manifest::SMALL_FILE_LIMIT_BYTES;
 use kubus_os::subprocess::QUERY_TIMEOUT;
-use kubus_proto::local_data::annotation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -19,10 +14,8 @@ use std::process::Command;
 pub const FLAG: &str = "--describe-release";
 const CHECKSUMS_FILE: &str = "SHA256SUMS";
 /// The minor version of the oldest release whose processes can run beside those of this one.
-const OLDEST_PEER_MINOR: u32 = 5;
-const UPGRADE_STEPS: &str = "CHANGELOG.md#upgrades-from-earlier-releases";
-pub const UNCHECKED: &str = "cannot check that the upgrade to 0.5.0 has finished; try again once the API responds, or stop \
-                             all hosts before you replace their binaries";
+const OLDEST_PEER_MINOR: u32 = 6;
+const UPGRADE_STEPS: &str = "docs/operate/earlier-releases.md";
 
 /// A build of Kubus.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +47,7 @@ impl Release {
     }
 }
 
-/// Whether a text with a version, such as `v1.36.0+kubus.0.5.0`, names a release before 0.`minor`.
+/// Whether a text with a version, such as `v1.37.0+kubus.0.6.0`, names a release before 0.`minor`.
 pub fn is_before(version: &str, minor: u32) -> bool {
     kubus_proto::version::release(version).is_some_and(|release| release < [0, minor, 0])
 }
@@ -67,29 +60,6 @@ pub fn check_rolling_upgrade(version: &str) -> anyhow::Result<()> {
         "{} cannot run beside this release; pass through 0.{OLDEST_PEER_MINOR}.0, or stop all hosts before you replace \
          their binaries; see {UPGRADE_STEPS}",
         version.trim()
-    );
-    Ok(())
-}
-
-/// Whether a cluster with this version may still keep its state as 0.4.0 did, which [`check_converted`] tells.
-pub fn may_be_unconverted(version: &str) -> bool {
-    is_before(version, OLDEST_PEER_MINOR + 1)
-}
-
-/// Refuses a cluster of 0.5.0 that has not finished its upgrade from 0.4.0. Its hosts would go on writing the ConfigMaps
-/// that this release converts once. It needs no quorum.
-pub async fn check_converted(bus: &Bus) -> anyhow::Result<()> {
-    let definitions = Api::<CustomResourceDefinition>::all(bus).cast::<DynamicObject>().last_known();
-    let definition = definitions.get_opt(DEFINITION).await.context(UNCHECKED)?;
-    check_definition(&definition.unwrap_or_default().metadata)
-}
-
-fn check_definition(definition: &ObjectMeta) -> anyhow::Result<()> {
-    ensure!(
-        annotation(definition, HOSTS_UPGRADED) == Some("true"),
-        "the upgrade to 0.5.0 is unfinished; upgrade or remove every older host, start every control plane, and wait until \
-         `kubus get crd {DEFINITION} -o yaml` shows {HOSTS_UPGRADED}: \"true\", or stop all hosts before you replace their \
-         binaries; see {UPGRADE_STEPS}"
     );
     Ok(())
 }
@@ -153,26 +123,12 @@ mod tests {
     }
 
     #[test]
-    fn rolling_upgrade_from_before_0_5_is_refused_with_the_step_to_take() {
+    fn rolling_upgrade_from_before_0_6_is_refused_with_the_step_to_take() {
         let error =
-            check_rolling_upgrade("kubus v1.36.0+kubus.0.4.0 (commit 1ec5c038)\n").expect_err("refused").to_string();
-        assert!(error.contains("pass through 0.5.0, or stop all hosts") && !error.contains('\n'), "{error}");
-        for version in ["v1.36.0+kubus.0.5.0", "v1.36.0+kubus.0.10.0", "v1.36.0+kubus.1.0.0", kubus_proto::VERSION] {
+            check_rolling_upgrade("kubus v1.36.0+kubus.0.5.0 (commit c963ec0c)\n").expect_err("refused").to_string();
+        assert!(error.contains("pass through 0.6.0, or stop all hosts") && !error.contains('\n'), "{error}");
+        for version in ["v1.37.0+kubus.0.6.0", "v1.37.0+kubus.0.10.0", "v1.37.0+kubus.1.0.0", kubus_proto::VERSION] {
             check_rolling_upgrade(version).expect(version);
-        }
-    }
-
-    #[test]
-    fn rolling_upgrade_of_an_unconverted_0_5_is_refused_with_the_step_to_take() {
-        assert!(may_be_unconverted("v1.36.0+kubus.0.5.0") && !may_be_unconverted(kubus_proto::VERSION));
-        let with = |value: &str| ObjectMeta {
-            annotations: Some([(HOSTS_UPGRADED.to_owned(), value.to_owned())].into()),
-            ..ObjectMeta::default()
-        };
-        check_definition(&with("true")).expect("converted");
-        for definition in [with("false"), ObjectMeta::default()] {
-            let error = check_definition(&definition).expect_err("refused").to_string();
-            assert!(error.contains("upgrade or remove every older host") && !error.contains('\n'), "{error}");
         }
     }
 

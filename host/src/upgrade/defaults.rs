@@ -56,9 +56,6 @@ pub fn notice(admin: &Admin) -> anyhow::Result<Option<String>> {
     let version: Value = typed::decode(&admin.wait(admin.bus.request_ok(ApiRequest::new(Method::Get, "/version")))?)?;
     let version = text(&version["gitVersion"]);
     release::check_rolling_upgrade(version)?;
-    if release::may_be_unconverted(version) {
-        admin.wait(release::check_converted(&admin.bus))?;
-    }
     if !is_earlier(version) {
         return Ok(None);
     }

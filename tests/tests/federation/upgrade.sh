@@ -33,7 +33,7 @@ for NAMESPACE in shop default; do
     is west west configmap/zone .data.zone
     is 2 east deployment/web .spec.replicas
 done
-eventually reports "can read all its Secrets"
+is_confined east
 for name in east west; do federation join $name --share-namespaces=default; done
 is_confined east
 hub --namespace shop label configmap/zone joined=again

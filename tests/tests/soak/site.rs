@@ -19,10 +19,8 @@ use std::time::{Duration, Instant};
 const OUTSIDE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 2);
 pub const WEBHOOK: &str = "198.51.100.2:9094";
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(90 * 86_400);
-/// Scheduled backups are frequent, so that they meet the other steps and expire during a run. The last release
-/// gets these flags, and by default it backs up no volumes.
-const BACKUP_FLAGS: &str = "--backup-volumes=true --backup-incremental=true --backup-interval=4m --backup-retention=3 \
-    --backup-keep-daily=0 --backup-keep-weekly=0";
+/// Scheduled backups are frequent, so that they meet the other steps and expire during a run.
+const BACKUP_FLAGS: &str = "--backup-interval=4m --backup-retention=3 --backup-keep-daily=0 --backup-keep-weekly=0";
 const COMMAND_TIMEOUT: &str = "15m";
 /// A command that takes longer has its progress printed, which says what it waited for.
 const SLOW_COMMAND: Duration = Duration::from_secs(90);
