@@ -6,6 +6,7 @@
 
 mod own_kinds;
 mod settings;
+mod standbys;
 mod volumes;
 
 use crate::offsite::bucket::Bucket;
@@ -17,7 +18,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-const RELEASES: [&str; 5] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0"];
+const RELEASES: [&str; 6] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// Runs `script` beside the fixtures of a release, with `path` as `$0`.
