@@ -73,6 +73,7 @@ pub const SANDBOX: &[&Tool] = &[
     &IPTABLES,
     &KMOD,
     &BUSYBOX,
+    &BTRFS,
     &debian("procps", &["sysctl"], "configures the hosts of a testbed"),
 ];
 /// What injects faults into a testbed.
@@ -147,7 +148,6 @@ pub const CLUSTER_TESTS: &[&Tool] = &[
 ];
 /// What those with root also need, besides [`NODE_TESTS`].
 pub const SANDBOXED_TESTS: &[&Tool] = &[
-    &BTRFS,
     &E2FSPROGS,
     &RESTIC,
     &debian("rsync", &["rsync"], "compares the copies of volumes with their sources"),
