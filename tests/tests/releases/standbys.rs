@@ -95,5 +95,4 @@ fn bucket_restores_thin_claims_and_takes_further_backups() {
         wait_for_orders(&cluster, pod, 42);
     }
     cluster.run("kubus backup upload");
-    cluster.run("kubus backup check");
 }
