@@ -39,6 +39,8 @@ fn has_role_in_standby(state: &State, node: &str, name: &str) -> bool {
     let spec = &object["spec"];
     spec["primary"] == node
         || spec["standby"] == node
+        // A former standby has yet to withdraw its report.
+        || object["status"]["standby"]["node"] == node
         || items(&spec["formerPrimaries"]).any(|former| former["node"] == node)
 }
 
