@@ -51,13 +51,19 @@ impl Gate {
         let table = &self.table;
         let timer = timer_at(now);
         let seconds = LEASE.as_secs();
-        let start = format!(
+        let mut start = format!(
             "flush set inet {table} timer-{timer}
 flush set inet {table} granted-ip-{timer}
 flush set inet {table} granted-ip6-{timer}
 add element inet {table} timer-{timer} {{ ipv4 timeout {seconds}s, ipv6 timeout {seconds}s }}
 "
         );
+        // The kernel's timers stand still while the machine is suspended, and `now` does not.
+        for (other, started_at) in self.timers.iter().enumerate() {
+            if other != timer && started_at.is_some_and(|time| now >= time + LEASE) {
+                start += &format!("flush set inet {table} timer-{other}\n");
+            }
+        }
         self.timers[timer] = None;
         self.run(rules, &start).await?;
         self.timers[timer] = Some(now);
