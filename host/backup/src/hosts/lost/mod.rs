@@ -33,7 +33,11 @@ use kubus_proto::pod::is_finished;
 use kubus_proto::request::Method;
 use serde_json::json;
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// How many of the Ingresses' names are looked up for the advice on DNS records, and for how long.
+const LOOKUP_LIMIT: usize = 32;
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
     let operation = run.operation();
@@ -230,12 +234,27 @@ fn remove(run: &Run<'_>, name: &str, host: &LostStatus) -> anyhow::Result<()> {
     let rules = ingresses.iter().flat_map(|ingress| ingress.spec.iter().flat_map(|spec| spec.rules.iter().flatten()));
     let domains: BTreeSet<String> = rules.filter_map(|rule| rule.host.clone()).collect();
     let mut lines = vec![format!("* Removed {name} from the cluster, and revoked its keys")];
-    lines.extend(words::next_steps(
-        host,
-        survivor.map_or("a control plane", ClusterHost::host_name),
-        &Vec::from_iter(domains),
-    ));
+    let stale = admin.wait(resolving_to(&host.addresses, domains));
+    lines.extend(words::next_steps(host, survivor.map_or("a control plane", ClusterHost::host_name), &stale));
     run.save(&lines, |_| {})
+}
+
+/// The domains that have one of these addresses. Those of a site at the API address or on other hosts need no change.
+async fn resolving_to(addresses: &[String], domains: BTreeSet<String>) -> Vec<String> {
+    let look_up = |domain: String| {
+        let lookup = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((domain.clone(), 0)));
+        (domain, tokio::spawn(lookup))
+    };
+    let lookups: Vec<_> = domains.into_iter().take(LOOKUP_LIMIT).map(look_up).collect();
+    let mut resolving = Vec::new();
+    for (domain, lookup) in lookups {
+        if let Ok(Ok(Ok(mut found))) = lookup.await
+            && found.any(|found| addresses.contains(&found.ip().to_string()))
+        {
+            resolving.push(domain);
+        }
+    }
+    resolving
 }
 
 /// Cancels the restores that a failed or cancelled operation has begun.

@@ -66,13 +66,16 @@ pub fn plan(
     lines
 }
 
-/// `control_plane` is a host that can create a token, and `domains` are those of the Ingresses.
+/// `control_plane` is a host that can create a token, and `domains` are the Ingresses' names that resolve to the host.
 pub fn next_steps(host: &LostStatus, control_plane: &str, domains: &[String]) -> Vec<String> {
     let addresses = if host.addresses.is_empty() { "the host".to_owned() } else { host.addresses.join(" or ") };
-    let examples = if domains.is_empty() { String::new() } else { format!(", such as those of: {}", summary(domains)) };
+    let dns = match domains {
+        [] => format!("Next:  if you have DNS records that point to {addresses}, point them to another host"),
+        _ => format!("Next:  change the DNS records that point to {addresses}, such as those of: {}", summary(domains)),
+    };
     let flag = if host.member.is_some() { " --control-plane" } else { "" };
     vec![
-        format!("Next:  remove the DNS records that point to {addresses}{examples}"),
+        dns,
         // The token would give every reader of this object the cluster's keys.
         format!(
             "Next:  kubus token create{flag}    # on {control_plane}; it prints the `kubus join` for the new or repaired host"
