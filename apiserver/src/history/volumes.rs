@@ -8,6 +8,7 @@ use super::{UNREADABLE, data_loss, decode};
 use crate::error::internal;
 use crate::objects::{encode_for_store, name_of, namespace_of};
 use kubus_api::backups::{VOLUMES_LEDGER, newest_backup};
+use kubus_failover::relocation;
 use kubus_proto::json::{items, text};
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim};
 use kubus_proto::local_data::{DELETED_VOLUMES, PURGE_PREFIX, UNDELETE};
@@ -55,7 +56,10 @@ impl Rebinding {
         let can_return = |volume: &Value| {
             belongs_to(volume, claim) && (is_provisioned(volume) || !is_going && !is_deleted_with_claim(volume))
         };
-        if let Some(volume) = last.clone().filter(can_return) {
+        if let Some(mut volume) = last.clone().filter(can_return) {
+            if is_going && let Some(patch) = relocation_to_standby(&volume, current.is_some(), state) {
+                json_patch::merge(&mut volume, &patch);
+            }
             let warning = is_provisioned(&volume).then(|| missing_data(&volume, current.is_some(), state)).flatten();
             return Ok(Self { name, volume: Some(volume), content: None, warning });
         }
@@ -123,6 +127,7 @@ impl Rebinding {
                 let require = std::mem::replace(&mut require, Require::absent());
                 ops.push(Op { key: key.clone(), require, action: Action::Delete });
             }
+            volume["spec"] = found["spec"].clone();
             let metadata = volume["metadata"].take();
             volume["metadata"] = json!({"name": self.name, "uid": rng::uuid().to_string(),
                 "creationTimestamp": claim["metadata"]["creationTimestamp"], "annotations": metadata["annotations"],
@@ -285,6 +290,22 @@ fn kept_on(node: &Value, name: &str) -> Option<Value> {
     let listing: BTreeMap<String, Value> = serde_json::from_str(annotations[DELETED_VOLUMES].as_str()?).ok()?;
     let is_purged = |uid: &str| !annotations[format!("{PURGE_PREFIX}{uid}")].is_null();
     listing.into_iter().find(|(uid, entry)| entry["volume"] == name && !is_purged(uid)).map(|(_, entry)| entry)
+}
+
+/// The patch for a deleted volume whose node has lost it, and whose former standby keeps it.
+fn relocation_to_standby(volume: &Value, exists: bool, state: &State) -> Option<Value> {
+    let name = name_of(volume);
+    let host = (persistent_volume::ROW.scope)(volume);
+    let own = stored(state, &Key::new(node::ROW.resource_key(), "", host.as_str()));
+    // While the volume exists, its node may have yet to list it.
+    if own.is_some_and(|node| exists || !is_deleted_with_claim(volume) || kept_on(&node, name).is_some()) {
+        return None;
+    }
+    let keeper = all(state, &node::ROW.resource_key()).into_iter().find(|node| kept_on(node, name).is_some())?;
+    let root = keeper["metadata"]["annotations"][LOCAL_DIRECTORY].as_str()?.trim_end_matches('/');
+    let source = volume["spec"].get("local").unwrap_or(&volume["spec"]["hostPath"]);
+    let directory = source["path"].as_str()?.rsplit('/').next()?;
+    relocation::patch(volume, keeper["metadata"]["labels"][HOSTNAME].as_str()?, &format!("{root}/{directory}"))
 }
 
 /// A deleted volume as it was provisioned. Busy controllers can push it out of history while its node still keeps it.

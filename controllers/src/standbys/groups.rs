@@ -156,6 +156,7 @@ impl Claimed {
             has_stranded_pods: self.stranded_pods(&node).next().is_some(),
             pod_addresses: addresses.map(|address| address.ip.clone()).collect(),
             node: node.clone(),
+            other_copy_time: None,
         };
         Member { volume, object: self.object.clone() }
     }

@@ -15,6 +15,7 @@ use crate::informer::custom::CustomResource;
 use crate::informer::{Caches, Change, Object};
 use crate::object::{self, Key};
 use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
+use crate::volumes::local_data::other_copy;
 use crate::volumes::protection::claims_of;
 use crate::volumes::{annotation, volume_name};
 use groups::Claimed;
@@ -165,7 +166,13 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
                 Some(_) => false,
                 None => return plan,
             };
-        let group = linked.to_group(&nodes, has_three);
+        let mut group = linked.to_group(&nodes, has_three);
+        for (claimed, member) in linked.claims.iter().zip(&mut group.members) {
+            if group.nodes.get(&member.volume.node).is_none_or(|node| node.down_since.is_some()) {
+                let Some(other) = other_copy(o, &claimed.volume, &mut plan) else { return plan };
+                member.volume.other_copy_time = other.time();
+            }
+        }
         let members = || linked.claims.iter().zip(&group.members);
         let mut doubtful = members().filter(|(_, member)| contradicts(member)).map(|(claimed, _)| &claimed.volume);
         if !doubtful.all(|volume| is_current(o, object::name(&volume.metadata), Some(volume), &mut plan)) {

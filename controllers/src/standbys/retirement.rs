@@ -7,7 +7,7 @@ use crate::informer::{Caches, Change};
 use crate::object::Key;
 use crate::plan::{Action, Plan, Target};
 use crate::volumes::local_data::keys_of_claim;
-use kubus_api::standby::{Failover, VolumeStandby, VolumeStandbySpec};
+use kubus_api::standby::{Failover, VolumeStandby};
 use kubus_proto::kinds::{persistent_volume, persistent_volume_claim};
 use std::time::Duration;
 
@@ -64,19 +64,12 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     if is_bound || !is_current(o, &key.name, volume.as_deref(), &mut plan) {
         return plan;
     }
-    // While the primary is down, the standby may be all that an undo of the deletion could find.
+    // While the primary is down, an undo of the deletion needs the standby as it is. A primary that is deleted or has lost
+    // the data does not hold this up: the standby's node then keeps its copy as a deleted claim.
     if o.caches.nodes.get(&Key::new("", &spec.primary)).is_some_and(|node| !crate::node_lifecycle::is_ready(&node)) {
         plan.again_after(WAIT_INTERVAL);
         return plan;
     }
-    let ended = VolumeStandbySpec {
-        standby: String::new(),
-        failover: Failover::None,
-        takeover: None,
-        obstacle: None,
-        epoch: spec.epoch + 1,
-        ..spec.clone()
-    };
-    plan.act(Action::Patch { target, subresource: "", patch: object.spec_patch(&ended) });
+    plan.act(Action::Patch { target, subresource: "", patch: object.spec_patch(&kubus_failover::retire(spec)) });
     plan
 }

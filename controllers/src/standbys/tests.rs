@@ -161,6 +161,26 @@ fn the_taint_promotes_the_standby_and_the_pod_goes_only_after_the_volume() {
 }
 
 #[test]
+fn the_taint_promotes_no_standby_that_is_older_than_an_old_copy() {
+    for (unsent_since, is_promoted) in [(Value::Null, true), (json!("2030-01-01T00:00:10Z"), false)] {
+        let mut cluster = cluster();
+        let directory = standby(&cluster, "data").expect("an object").spec.directory;
+        let copies = json!({"copy": {"kind": "OldCopy", "directory": directory, "dataTime": "2030-01-01T00:00:30Z"}});
+        let listing = annotations(json!({kubus_proto::local_data::DELETED_VOLUMES: copies.to_string()}));
+        cluster.patch(&node::ROW, "", "n2", listing);
+        report(&mut cluster, "primary", json!({"unsentSince": unsent_since}));
+        report(&mut cluster, "standby", json!({"hasCopy": true, "round": {"id": "r", "time": "2030-01-01T00:00:00Z"}}));
+        let taints = json!([{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]);
+        let conditions = json!([{"type": "Ready", "status": "Unknown"}]);
+        cluster.patch(&node::ROW, "", "n1", json!({"spec": {"taints": taints}, "status": {"conditions": conditions}}));
+        cluster.settle();
+        let spec = standby(&cluster, "data").expect("an object").spec;
+        assert_eq!(spec.takeover.is_some(), is_promoted);
+        assert_eq!(spec.obstacle == Some(Obstacle::NewerCopy), !is_promoted);
+    }
+}
+
+#[test]
 fn a_node_that_the_pod_must_avoid_gets_no_copy_unless_the_pod_is_only_pinned() {
     for (selector, expected) in [(json!({"trusted": "yes"}), ""), (json!({"kubernetes.io/hostname": "n1"}), "n2")] {
         let mut cluster = cluster();

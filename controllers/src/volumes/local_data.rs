@@ -227,10 +227,10 @@ fn outage(
         return None;
     }
     let name = object::name(&volume.metadata);
-    let [ledger, standby] =
-        [volumes_ledger_path(), VolumeStandby::path_of("", name)].map(|path| served(o.live, path, plan));
-    let standby: Option<VolumeStandby> = serde_json::from_value(standby?.clone()).ok();
-    let fallback = Fallback::find(name, host, standby.as_ref(), ledger?);
+    let other = other_copy(o, volume, plan);
+    let standby = served(o.live, VolumeStandby::path_of("", name), plan)?;
+    let standby: Option<VolumeStandby> = serde_json::from_value(standby.clone()).ok();
+    let fallback = other?.unless_standby(host, standby.as_ref());
     let may_be_lost = node.is_none_or(|node| is_silent(node));
     let may_fail_over =
         standby.is_some_and(|own| own.spec.failover == Failover::Automatic && own.spec.obstacle.is_none());
@@ -249,6 +249,19 @@ fn outage(
     let state = if node.is_some() { NODE_NOT_READY } else { ", which no longer exists" };
     let source = fallback.predicate(failure);
     Some(format!("{subject}is out of reach: it is in {path}{ON_NODE}{host}{state}; it {source}{next}"))
+}
+
+/// The newest backup or old copy of a volume, once the lookup that it adds to `plan` is done.
+pub(crate) fn other_copy(o: &Observation<'_>, volume: &PersistentVolume, plan: &mut Plan) -> Option<Fallback> {
+    let ledger = served(o.live, volumes_ledger_path(), plan)?;
+    let nodes = o.caches.nodes.all();
+    let ready = nodes.iter().filter(|node| is_ready(node)).map(|node| &node.metadata);
+    Some(Fallback::without_standby(
+        object::name(&volume.metadata),
+        directory_of(volume).unwrap_or_default(),
+        ledger,
+        ready,
+    ))
 }
 
 /// The object at `path`, or null. `None` until it has been looked up.

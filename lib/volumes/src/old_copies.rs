@@ -13,7 +13,7 @@ use std::{fs, io};
 pub const DIRECTORY: &str = ".replaced";
 /// Follows the time if the copy expires. Release 0.4.0 promised to keep its copies, which lack it.
 const EXPIRES: &str = ".expires";
-/// Follows the time if a move has left the copy, and precedes the time of that move's last pass.
+/// Follows the time if the age of the copy's data is known, and precedes the time of that data.
 const MOVED: &str = ".moved";
 /// The longest name of a file.
 const NAME_LIMIT_BYTES: usize = 255;
@@ -25,7 +25,7 @@ pub struct OldCopy {
     pub path: PathBuf,
     /// When it was set aside.
     pub time_ms: i64,
-    /// When a move last read it. It was the claim's data until then. Other copies may be stale or have diverged.
+    /// The time of its last pass or round. It was the claim's data until then. Other copies may be stale or have diverged.
     pub moved_ms: Option<i64>,
     /// The name of its volume's directory. The end of a very long one is missing.
     pub name: String,
@@ -91,9 +91,17 @@ pub(crate) fn set_aside_replica(path: &Path, directory: &Path, round: Option<Sys
     rename_durably(path, &place_aside(directory, &round.map_or(EXPIRES.to_owned(), moved_mark))?)
 }
 
+/// The same for a copy that only a purge removes.
+pub(crate) fn hold(path: &Path, directory: &Path, round: Option<SystemTime>) -> io::Result<()> {
+    rename_durably(path, &place_aside(directory, &round.map(time_mark).unwrap_or_default())?)
+}
+
+fn time_mark(sent: SystemTime) -> String {
+    format!("{MOVED}{}", sent.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis())
+}
+
 fn moved_mark(sent: SystemTime) -> String {
-    let sent_ms = sent.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_millis();
-    format!("{MOVED}{sent_ms}{EXPIRES}")
+    time_mark(sent) + EXPIRES
 }
 
 /// Makes an old copy of a volume its `directory` again. It replaces nothing, and may be repeated.

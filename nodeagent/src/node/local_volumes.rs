@@ -21,9 +21,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kept::Kept;
 use kubus_api::kept_data::EPHEMERAL;
+use kubus_api::standby::VolumeStandby;
 use kubus_proto::local_data::{DELETED_VOLUMES, MOVING_TO, PURGE_PREFIX, UNDELETE};
 use kubus_proto::sized_volumes::{is_sized, is_thin};
 use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER, VOLUME_PROTECTION, directory_of};
+use kubus_volumes::standby::leave_lineage;
 use kubus_volumes::{Users, Volume, old_copies, refuse_mount_at, refuse_mounts_below};
 use serde_json::{Map, Value, json};
 use std::os::unix::fs::MetadataExt;
@@ -237,6 +239,10 @@ impl Reclaimer {
                 helper::remove(self.runtime.as_ref(), &path).await?;
             } else {
                 let data = Volume::at(&path);
+                let traced = data.clone();
+                if let Err(error) = blocking(move || leave_lineage(&traced)).await {
+                    tracing::warn!(path = %path.display(), %error, "the standby of a deleted volume will keep its copy too");
+                }
                 if is_thin(volume)
                     && let Err(error) = blocking(move || data.shed()).await
                 {
@@ -340,6 +346,17 @@ pub(super) fn deleted_image_bytes(directory: &Path) -> u64 {
 /// Whether the deleted volumes in `directory` have the data of `volume`.
 pub(crate) fn is_kept(directory: &Path, volume: &PersistentVolume) -> bool {
     Deleted::new(directory).list().iter().any(|kept| kept.belongs_to(volume))
+}
+
+/// Where the deleted volumes in `directory` have the data of the PersistentVolume `name`.
+pub(crate) fn deleted_data(directory: &Path, name: &str) -> Option<PathBuf> {
+    let deleted = Deleted::new(directory);
+    deleted.list().iter().rfind(|kept| kept.record.volume == name).map(|kept| deleted.data(kept))
+}
+
+/// Moves the `replica` of a deleted claim to the deleted volumes in `directory`. Blocks.
+pub(crate) fn keep_replica(directory: &Path, object: &VolumeStandby, replica: &Path) -> std::io::Result<()> {
+    Deleted::new(directory).keep_replica(object, replica)
 }
 
 /// Removes an annotation from this instance of a volume.

@@ -120,7 +120,7 @@ mod tests {
     const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
     fn renewal(second: u64) -> Message {
-        Message::Renew { requested_at: Duration::from_secs(second), volumes: BTreeMap::new() }
+        Message::Renew { requested_at: Duration::from_secs(second), volumes: BTreeMap::new(), fenced: [].into() }
     }
 
     #[tokio::test]

@@ -4,13 +4,18 @@ use super::entry::{self, Confirmation, Entry, Job, JobKind};
 use super::lag::Moment;
 use super::rounds::{self, OFFER_TIMEOUT, Outgoing};
 use super::task::{Event, Shared, Task};
+use crate::node::local_volumes;
 use jiff::Timestamp;
+use kubus_api::standby::{IDLE_ROUND_INTERVAL, VolumeStandby};
 use kubus_failover::Duty;
 use kubus_os::retry::Backoff;
 use kubus_proto::sized_volumes::{Format, Size};
-use kubus_volumes::standby::{GROUP_LIMIT, RoundId, Source, Target, drop_snapshots};
-use kubus_volumes::{Volume, set_aside_until_purged};
+use kubus_volumes::Volume;
+use kubus_volumes::standby::{
+    GROUP_LIMIT, Outdated, RoundId, Source, Target, drop_snapshots, left_lineage, read_lineage,
+};
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -20,8 +25,6 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// A failed round may have been a full copy.
 const ROUND_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(20));
-/// How often the standby of an idle volume is asked whether it still has it.
-const CONFIRMATION_INTERVAL: Duration = Duration::from_mins(5);
 /// The time until any other duty is tried again.
 const DUTY_RETRY: Duration = Duration::from_secs(5);
 /// The most offers that wait for this node to read their objects.
@@ -44,17 +47,33 @@ pub struct Attempt {
 }
 
 /// Blocks.
-fn execute(shared: &Shared, duty: Duty, target: &Target) -> io::Result<()> {
+fn execute(shared: &Shared, name: String, duty: Duty, target: &Target, object: &VolumeStandby) -> Event {
     let directory = shared.root.join(&target.directory);
-    match duty {
+    let result = match duty {
         Duty::Send { .. } => Ok(()),
+        Duty::ReadLineage { epoch } => return lineage_event(shared, name, epoch, &directory),
         Duty::DropSnapshots => drop_snapshots(&Volume::at(&directory)),
         Duty::Promote => shared.replicas.promote(target),
         Duty::Demote => shared.replicas.demote(target),
-        Duty::KeepAside => set_aside_until_purged(&directory).map(drop),
+        Duty::KeepAside => shared.replicas.keep_aside(target),
         Duty::SetReplicaAside => shared.replicas.set_aside(target, true),
+        Duty::KeepReplicaAsDeleted => {
+            shared.replicas.hand_over(target, |replica| local_volumes::keep_replica(&shared.root, object, replica))
+        }
         Duty::DiscardReplica => shared.replicas.discard(&target.directory),
-    }
+    };
+    Event::DutyEnded { name, duty, result }
+}
+
+/// Blocks. A volume that is missing or cannot be read gets the unknown lineage, which proves nothing.
+fn lineage_event(shared: &Shared, name: String, epoch: u64, directory: &Path) -> Event {
+    let volume = Volume::at(directory);
+    let inode = volume.image_inode();
+    // In the order of a deletion's steps, which may be under way.
+    let lineage = read_lineage(&volume)
+        .or_else(|_| left_lineage(directory))
+        .or_else(|error| left_lineage(&local_volumes::deleted_data(&shared.root, &name).ok_or(error)?));
+    Event::LineageRead { name, epoch, inode, lineage: lineage.unwrap_or_default() }
 }
 
 impl Entry {
@@ -63,7 +82,8 @@ impl Entry {
         let Some(job) = &mut self.job else { return };
         let is_wanted = match &job.kind {
             JobKind::SendTo(node) => {
-                matches!(duty, Some(Duty::Send { .. })) && *node == self.party.record().spec.standby
+                matches!(duty, Some(Duty::Send { .. } | Duty::ReadLineage { .. }))
+                    && *node == self.party.record().spec.standby
             }
             JobKind::ReceiveFrom(node) => self.party.accepts_rounds(node),
             JobKind::Other => true,
@@ -90,11 +110,11 @@ impl Task {
         }
         entry.job = Some(Job { kind: JobKind::Other, cancellation: None });
         let target = entry.target();
+        let object = entry.party.object().cloned().unwrap_or_default();
         let shared = self.shared.clone();
         let name = name.to_owned();
         tokio::task::spawn_blocking(move || {
-            let result = execute(&shared, duty, &target);
-            _ = shared.events.blocking_send(Event::DutyEnded { name, duty, result });
+            _ = shared.events.blocking_send(execute(&shared, name, duty, &target, &object));
         });
     }
 
@@ -119,10 +139,13 @@ impl Task {
         let mut members = Vec::new();
         for (name, entry) in &mut self.entries {
             let other = &entry.party.record().spec;
-            if (&other.group, &other.standby) == (&spec.group, &spec.standby)
-                && let Some(Duty::Send { is_last }) = entry.party.duty(&entry.local(&shared, &self.nodes, now))
-            {
-                members.push((name.clone(), entry, is_last));
+            if (&other.group, &other.standby) != (&spec.group, &spec.standby) {
+                continue;
+            }
+            match entry.party.duty(&entry.local(&shared, &self.nodes, now)) {
+                Some(Duty::Send { is_last }) => members.push((name.clone(), entry, is_last)),
+                Some(duty) if duty.precedes_rounds() => return,
+                _ => {}
             }
         }
         if members.iter().any(|(_, entry, _)| entry.job.is_some()) {
@@ -131,13 +154,20 @@ impl Task {
         let volumes: Vec<String> = members.iter().map(|(name, ..)| name.clone()).collect();
         let cancellation = CancellationToken::new();
         let began = Moment { monotonic: now, wall: Timestamp::now() };
-        let round = Outgoing { standby: spec.standby.clone(), volumes, sources: Vec::new(), is_forced: false, began };
+        let round = Outgoing {
+            standby: spec.standby.clone(),
+            volumes,
+            sources: Vec::new(),
+            is_forced: false,
+            abandoned_round: spec.abandoned_round.clone(),
+            began,
+        };
         let mut attempt = Attempt { round, duties: Vec::new() };
         for (_, entry, is_last) in members {
             let spec = &entry.party.record().spec;
             let is_confirmed = entry.confirmation.as_ref().is_some_and(|last| {
                 (last.epoch, &last.volumes) == (spec.epoch, &attempt.round.volumes)
-                    && now < last.time + CONFIRMATION_INTERVAL
+                    && now < last.time + IDLE_ROUND_INTERVAL
             });
             attempt.round.is_forced |= is_last || !is_confirmed;
             attempt.duties.push((spec.epoch, is_last));
@@ -174,6 +204,9 @@ impl Task {
                     }
                 }
                 Err(error) => {
+                    if let Some(Outdated(id)) = error.get_ref().and_then(|cause| cause.downcast_ref()) {
+                        entry.party.compared(Some(entry::round(*id)));
+                    }
                     if entry.lag.failures.is_power_of_two() {
                         tracing::warn!(volume = name, standby, %error, "cannot update a standby; retrying");
                     }

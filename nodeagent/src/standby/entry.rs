@@ -7,10 +7,12 @@ use crate::api::ApiFailure;
 use crate::pod::perform::blocking;
 use crate::record_file;
 use futures::StreamExt;
+use kubus_api::lineage::Lineage;
 use kubus_api::standby::{Round, VolumeStandby};
 use kubus_failover::{Local, Party, Record};
 use kubus_os::retry::Backoff;
 use kubus_proto::request::Method;
+use kubus_volumes::Volume;
 use kubus_volumes::standby::{RoundId, Source, Target};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -24,6 +26,8 @@ use tokio_util::task::AbortOnDropHandle;
 /// A request that hangs must not keep the next from renewing the lease.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_RETRY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
+/// The least time between two equal patches. During an upgrade, the API may still drop a new field from the status.
+const PATCH_REPETITION: Duration = Duration::from_secs(5);
 
 /// Work on the volume or its replica. It lasts until its thread has returned.
 pub struct Job {
@@ -46,6 +50,14 @@ pub struct Confirmation {
     pub time: Duration,
 }
 
+/// The lineage of the volume, as it was read in an epoch.
+pub struct KnownLineage {
+    pub epoch: u64,
+    /// That of the image that was in place then.
+    pub inode: Option<u64>,
+    pub lineage: Lineage,
+}
+
 pub struct Entry {
     name: String,
     pub party: Party,
@@ -61,6 +73,8 @@ pub struct Entry {
     is_requesting: bool,
     failed_requests: u32,
     pub request_at: Duration,
+    /// The last patch that has not failed, and when it was sent.
+    last_patch: Option<(Value, Duration)>,
 
     pub job: Option<Job>,
     /// When the next round is due, and the next attempt at any other duty.
@@ -70,6 +84,7 @@ pub struct Entry {
     pub lag: Lag,
     pub confirmation: Option<Confirmation>,
     pub last_round: Option<(u64, Round)>,
+    pub lineage: Option<KnownLineage>,
     /// When the last round that has ended began.
     pub attempted_at: Duration,
     _invalidations: AbortOnDropHandle<()>,
@@ -109,6 +124,7 @@ impl Entry {
             is_requesting: false,
             failed_requests: 0,
             request_at: Duration::ZERO,
+            last_patch: None,
             job: None,
             job_at: Duration::ZERO,
             duty_at: Duration::ZERO,
@@ -116,6 +132,7 @@ impl Entry {
             lag: Lag::default(),
             confirmation: None,
             last_round: None,
+            lineage: None,
             attempted_at: Duration::ZERO,
             _invalidations: AbortOnDropHandle::new(tokio::spawn(forward)),
         }
@@ -145,11 +162,23 @@ impl Entry {
             is_used: is_in_service || ((has_volume || record.is_gated) && shared.users.is_used(&directory)),
             has_replica: shared.replicas.exists(&spec.directory),
             round: shared.replicas.round(&spec.directory).map(round),
+            replica_lineage: shared.replicas.lineage(&spec.directory),
+            lineage: self.lineage.as_ref().map(|known| (known.epoch, known.lineage.clone())),
             is_busy: self.job.is_some(),
             is_gate_loaded: self.is_gate_loaded,
-            progress: self.lag.progress(now),
+            progress: self.lag.progress(self.party.served_until(now)),
             last_round: self.last_round.clone(),
             is_primary_down: nodes.is_down(&spec.primary),
+        }
+    }
+
+    /// Forgets the lineage of an image that was replaced or lost. That of a deleted claim stays, also through its purge.
+    pub fn check_lineage(&mut self, shared: &Shared) {
+        let Some(known) = &self.lineage else { return };
+        let inode = Volume::at(&self.directory(shared)).image_inode();
+        let is_deleted = inode.is_none() && self.party.record().spec.is_claim_deleted;
+        if known.inode != inode && !is_deleted {
+            self.lineage = None;
         }
     }
 
@@ -205,10 +234,16 @@ impl Entry {
             return;
         }
         let path = VolumeStandby::path_of("", &self.name);
+        let is_repeated = |patch: &Value| {
+            self.last_patch.as_ref().is_some_and(|(last, time)| last == patch && now < *time + PATCH_REPETITION)
+        };
         let (method, path, body) = match patch {
             _ if self.needs_read => (Method::Get, path, Value::Null),
-            Some(patch) => (Method::Patch, format!("{path}/status"), patch),
-            None => return,
+            Some(patch) if !is_repeated(&patch) => {
+                self.last_patch = Some((patch.clone(), now));
+                (Method::Patch, format!("{path}/status"), patch)
+            }
+            _ => return,
         };
         self.needs_read = false;
         self.is_requesting = true;
@@ -238,6 +273,7 @@ impl Entry {
             Err(failure) => failure,
         };
         self.needs_read = true;
+        self.last_patch = None;
         // That is a conflict with the other node's write.
         if failure != ApiFailure::Gone {
             tracing::debug!(volume = self.name, %failure, "a request for a VolumeStandby has failed");

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 /// A standby often learns of its role just after the first offer, so the first failures are not reported.
 const QUIET_FAILURES: u32 = 2;
+/// Unsent writes are reported from this age on. Younger ones are usual, and each report is a write to the API.
+const USUAL_LAG: Duration = Duration::from_secs(15);
 
 /// A time on both clocks. Ages come from the monotonic one, and users see the other.
 #[derive(Clone, Copy, Debug)]
@@ -63,11 +65,14 @@ impl Lag {
 
     pub fn progress(&self, now: Duration) -> Option<Progress> {
         let (synced, _) = self.synced?;
-        if !self.lacks_everything && self.age(now)? < LAG_LIMIT {
-            return Some(Progress::default());
+        let age = self.age(now)?;
+        let since = Timestamp::from_second(synced.wall.as_second()).ok();
+        if !self.lacks_everything && age < LAG_LIMIT {
+            let is_late = !self.is_idle && (self.failures > 0 || age >= USUAL_LAG);
+            return Some(Progress { unsent_since: if is_late { since } else { None }, ..Progress::default() });
         }
         let error = if self.failures > QUIET_FAILURES { self.error.clone() } else { String::new() };
-        Some(Progress { behind_since: Timestamp::from_second(synced.wall.as_second()).ok(), error })
+        Some(Progress { behind_since: since, unsent_since: since, error })
     }
 }
 
@@ -91,6 +96,17 @@ mod tests {
         lag.checked(Unsent::Since(at(0).wall.into()), at(505));
         assert_eq!(lag.unsent(at(506).monotonic), Some(Duration::from_secs(6)));
         assert_eq!([behind_since(&lag, 559), behind_since(&lag, 560)], [None, Some(at(500).wall)]);
+    }
+
+    #[test]
+    fn failed_round_is_reported_at_once_only_if_it_had_writes() {
+        let mut lag = Lag::default();
+        let unsent_since = |lag: &Lag, second| lag.progress(at(second).monotonic).expect("checked").unsent_since;
+        lag.checked(Unsent::Nothing, at(500));
+        lag.failed("down".to_owned(), at(500));
+        assert_eq!(unsent_since(&lag, 504), None);
+        lag.checked(Unsent::Since(at(0).wall.into()), at(505));
+        assert_eq!((unsent_since(&lag, 505), behind_since(&lag, 505)), (Some(at(500).wall), None));
     }
 
     #[test]

@@ -4,8 +4,8 @@ use super::gate::{Rules, weaker};
 use super::task::Task;
 use super::{Message, Refusal};
 use kubus_client::peer;
-use kubus_failover::{Lease, RENEWAL_INTERVAL};
-use std::collections::BTreeMap;
+use kubus_failover::{Lease, RENEWAL_INTERVAL, Renewal};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 impl Task {
@@ -61,27 +61,37 @@ impl Task {
             return tracing::warn!(%error, "cannot load the rules for automatic failover");
         }
         self.timer = Some(now);
-        let mut requests: BTreeMap<String, BTreeMap<String, bool>> = BTreeMap::new();
+        let mut requests: BTreeMap<String, BTreeMap<String, Renewal>> = BTreeMap::new();
         for (name, entry) in self.entries.iter_mut().filter(|(_, entry)| entry.party.needs_renewals()) {
-            let is_behind = entry.party.is_behind(&entry.local(&self.shared, &self.nodes, now));
-            requests.entry(entry.party.record().spec.standby.clone()).or_default().insert(name.clone(), is_behind);
+            let renewal = entry.party.renewal(&entry.local(&self.shared, &self.nodes, now), now);
+            requests.entry(entry.party.record().spec.standby.clone()).or_default().insert(name.clone(), renewal);
             if entry.party.needs_read(now) {
                 entry.needs_read = true;
                 entry.request_at = now;
                 self.changed.insert(name.clone());
             }
         }
-        for (standby, volumes) in requests {
-            self.send(standby, Message::Renew { requested_at: now, volumes }).await;
+        for (standby, renewals) in requests {
+            let fenced =
+                renewals.iter().filter(|(_, renewal)| renewal.is_fenced).map(|(name, _)| name.clone()).collect();
+            let volumes = renewals.into_iter().map(|(name, renewal)| (name, renewal.is_behind)).collect();
+            self.send(standby, Message::Renew { requested_at: now, volumes, fenced }).await;
         }
     }
 
     /// On the standby.
-    pub(super) async fn grant(&mut self, primary: String, requested_at: Duration, requests: BTreeMap<String, bool>) {
+    pub(super) async fn grant(
+        &mut self,
+        primary: String,
+        requested_at: Duration,
+        requests: BTreeMap<String, bool>,
+        fenced: &BTreeSet<String>,
+    ) {
         let mut volumes = Vec::new();
         for (name, is_behind) in requests {
             let Some(entry) = self.entries.get_mut(&name) else { continue };
-            if entry.party.renew(&primary, is_behind, super::now()) && entry.save(&self.shared).await {
+            let renewal = Renewal { is_behind, is_fenced: fenced.contains(&name) };
+            if entry.party.renew(&primary, renewal, super::now()) && entry.save(&self.shared).await {
                 volumes.push(name.clone());
             }
             self.changed.insert(name);

@@ -15,12 +15,13 @@ mod task;
 
 use crate::api::NodeApi;
 use crate::network::Network;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kubus_api::standby::ClaimName;
 use kubus_client::Bus;
 use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -31,6 +32,8 @@ const EVENTS_LIMIT: usize = 256;
 /// How long a stopping agent waits for its last write or its last rounds.
 const SUSPEND_TIMEOUT: Duration = Duration::from_secs(3);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(6);
+/// How often a pod looks whether its volume has been compared with the standby.
+const COMPARISON_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// From one agent to another.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -45,6 +48,9 @@ enum Message {
     Renew {
         requested_at: Duration,
         volumes: BTreeMap<String, bool>,
+        /// Those whose last lease has expired.
+        #[serde(default)]
+        fenced: BTreeSet<String>,
     },
     Grant {
         requested_at: Duration,
@@ -65,6 +71,15 @@ pub(crate) enum Refusal {
     Stopping,
 }
 
+/// Why no further pod may get a volume.
+#[derive(Clone, Debug)]
+pub(crate) enum Hold {
+    /// By this node.
+    TakenOver(String),
+    /// The standby on `standby` has data from `time`, which this node lacks.
+    Outdated { claim: ClaimName, standby: String, time: Timestamp },
+}
+
 /// What the rest of the agent asks of the task.
 enum Command {
     Admit { uid: String, is_host_network: bool, done: oneshot::Sender<Result<(), Refusal>> },
@@ -75,8 +90,8 @@ enum Command {
 /// What the task publishes of a volume.
 struct Published {
     claim: ClaimName,
-    /// The node that takes it over.
-    successor: Option<String>,
+    hold: Option<Hold>,
+    awaits_comparison: bool,
     /// `None` unless this node sends it to a standby.
     unsent: Option<Duration>,
 }
@@ -115,12 +130,16 @@ impl Standbys {
         self.published.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `enter`, which gives a volume to a pod, unless that is being taken over. The error is the node that does so.
-    pub(crate) fn unless_taken_over<T>(&self, volume: &str, enter: impl FnOnce() -> T) -> Result<T, String> {
+    /// Runs `enter`, which gives a volume to a pod, unless that is held. It may wait for `COMPARISON_WAIT`.
+    pub(crate) async fn unless_held<T>(&self, volume: &str, enter: impl FnOnce() -> T) -> Result<T, Hold> {
+        let awaits_comparison = || self.published().get(volume).is_some_and(|volume| volume.awaits_comparison);
+        while awaits_comparison() {
+            tokio::time::sleep(COMPARISON_POLL_INTERVAL).await;
+        }
         // The last round must not begin between the check and `enter`.
         let published = self.published();
-        match published.get(volume).and_then(|volume| volume.successor.clone()) {
-            Some(successor) => Err(successor),
+        match published.get(volume).and_then(|volume| volume.hold.clone()) {
+            Some(hold) => Err(hold),
             None => Ok(enter()),
         }
     }

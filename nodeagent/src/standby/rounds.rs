@@ -32,6 +32,7 @@ pub struct Outgoing {
     pub volumes: Vec<String>,
     pub sources: Vec<Source>,
     pub is_forced: bool,
+    pub abandoned_round: String,
     pub began: Moment,
 }
 
@@ -41,9 +42,15 @@ fn ticket(primary: &str, standby: &str, session: Uuid) -> StreamTicket {
 
 /// Blocks. Returns the round that the standby has, if it was asked.
 pub fn send(shared: &Shared, round: &mut Outgoing, cancellation: &CancellationToken) -> io::Result<Option<RoundId>> {
-    let Outgoing { standby, volumes, sources, is_forced, began } = round;
+    let Outgoing { standby, volumes, sources, is_forced, abandoned_round, began } = round;
     let session = Uuid::new_v4();
-    let request = Request { id: RoundId::new(session.as_fields().0), is_forced: *is_forced, users: &shared.users };
+    let request = Request {
+        id: RoundId::new(session.as_fields().0),
+        is_forced: *is_forced,
+        users: &shared.users,
+        abandoned_round,
+        on_compared: &|| _ = shared.events.blocking_send(Event::Compared(volumes.clone())),
+    };
     let runtime = Handle::current();
     let is_full_copy = AtomicBool::new(false);
     let report = |unsent: Vec<Unsent>| {

@@ -6,13 +6,14 @@ use super::entry::{self, Entry};
 use super::gate::Gate;
 use super::lag::Moment;
 use super::nodes::Nodes;
-use super::{Command, Message, Published, Standbys, now};
+use super::{Command, Hold, Message, Published, Standbys, now};
 use crate::api::{ApiFailure, Change, NodeApi};
 use crate::network::Network;
 use crate::node::local_volumes;
 use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use kubus_api::lineage::Lineage;
 use kubus_api::standby::VolumeStandby;
 use kubus_client::{Bus, peer};
 use kubus_failover::Duty;
@@ -77,6 +78,15 @@ pub enum Event {
     Checked {
         unsent: Vec<(String, Unsent)>,
         began: Moment,
+    },
+    /// The standby has no newer data of these volumes.
+    Compared(Vec<String>),
+    LineageRead {
+        name: String,
+        epoch: u64,
+        /// That of the volume's image, if that is in place.
+        inode: Option<u64>,
+        lineage: Lineage,
     },
     RoundEnded {
         attempt: Attempt,
@@ -195,7 +205,9 @@ impl Task {
             Message::Offer { session, volumes } => {
                 self.offered(Offer { primary: sender, session, volumes, received_at: now() });
             }
-            Message::Renew { requested_at, volumes } => self.grant(sender, requested_at, volumes).await,
+            Message::Renew { requested_at, volumes, fenced } => {
+                self.grant(sender, requested_at, volumes, &fenced).await;
+            }
             Message::Grant { requested_at, volumes } => self.granted(&sender, requested_at, volumes),
         }
     }
@@ -222,6 +234,19 @@ impl Task {
             Event::Checked { unsent, began } => {
                 for (name, unsent) in unsent {
                     self.entry(&name).into_iter().for_each(|entry| entry.lag.checked(unsent, began));
+                }
+            }
+            Event::Compared(volumes) => {
+                for name in volumes {
+                    if let Some(entry) = self.entry(&name) {
+                        entry.party.compared(None);
+                    }
+                }
+            }
+            Event::LineageRead { name, epoch, inode, lineage } => {
+                if let Some(entry) = self.entry(&name) {
+                    entry.job = None;
+                    entry.lineage = Some(entry::KnownLineage { epoch, inode, lineage });
                 }
             }
             Event::RoundEnded { attempt, result } => {
@@ -292,6 +317,7 @@ impl Task {
         let is_flushed = self.flush.as_ref().zip(self.entries.get(name));
         let is_flushed = is_flushed.is_some_and(|((since, _), entry)| self.needs_last_round(entry, *since));
         let Some(entry) = self.entries.get_mut(name) else { return };
+        entry.check_lineage(&self.shared);
         let local = entry.local(&self.shared, &self.nodes, now);
         entry.party.update(&local, now);
         let is_finished = entry.party.is_finished(&local);
@@ -322,9 +348,15 @@ impl Task {
         let Some(entry) = self.entries.get(name) else { return };
         let spec = &entry.party.record().spec;
         let sends = entry.party.is_primary() && !spec.standby.is_empty();
+        let outdated = entry.party.record().newer_round.as_ref().map(|round| Hold::Outdated {
+            claim: spec.claim.clone(),
+            standby: spec.standby.clone(),
+            time: round.time,
+        });
         let published = Published {
             claim: spec.claim.clone(),
-            successor: entry.party.successor().map(str::to_owned),
+            hold: entry.party.successor().map(|node| Hold::TakenOver(node.to_owned())).or(outdated),
+            awaits_comparison: entry.party.awaits_comparison(self.nodes.is_down(&spec.standby), now),
             unsent: if sends { entry.lag.unsent(now) } else { None },
         };
         self.standbys.published().insert(name.to_owned(), published);

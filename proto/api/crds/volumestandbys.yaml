@@ -49,7 +49,7 @@ spec:
               takeover: {type: string, enum: [Switchover, Automatic, Declared], description: Why the standby is about to be promoted.}
               obstacle:
                 type: string
-                enum: [NoSuitableNode, VolumeWithoutStandby, ManualClaimInPod, HostNetwork, FewControlPlanes, NotFenced, TooOld, StandbyUnavailable]
+                enum: [NoSuitableNode, VolumeWithoutStandby, ManualClaimInPod, HostNetwork, FewControlPlanes, NotFenced, TooOld, StandbyUnavailable, NewerCopy]
                 description: What keeps the claim from the protection that it asks for.
               promotion:
                 type: object
@@ -76,6 +76,8 @@ spec:
                     epoch: {type: integer, format: int64, minimum: 0, description: The epoch of that promotion.}
                     hasUnsentWrites: {type: boolean, description: Whether the node is to keep its copy until a user purges it.}
                     podAddresses: {type: array, items: {type: string}, description: The addresses of its pods. The other nodes refuse their packets.}
+              abandonedRound: {type: string, description: A round of the standby that a user has given up for the primary's older data.}
+              isClaimDeleted: {type: boolean, description: Whether the standby has ended because the claim was deleted.}
           status:
             type: object
             description: What the nodes report.
@@ -90,6 +92,22 @@ spec:
                   isDataMissing: {type: boolean, description: Whether the volume's image is missing there.}
                   stopTime: {type: string, format: date-time, description: When its agent was stopped and left the pods running.}
                   behindSince: {type: string, format: date-time, description: The time of the oldest unsent write once that is a minute old.}
+                  unsentSince: {type: string, format: date-time, description: The time of the oldest unsent write once a round has failed or is late.}
+                  newerRound:
+                    type: object
+                    description: The standby's round if the primary's data is older. No pod starts until a user has chosen between the two.
+                    properties:
+                      id: {type: string, description: The round.}
+                      time: {type: string, format: date-time, description: When it was taken.}
+                  lineage:
+                    type: array
+                    maxItems: 32
+                    description: The rounds that its data descended from when the epoch began. A former standby deletes its copy only if that is among them.
+                    items:
+                      type: object
+                      properties:
+                        id: {type: string, maxLength: 64, description: A series of rounds. A full copy or a promotion begins the next.}
+                        rounds: {type: integer, format: int64, minimum: 0, description: How many of its rounds the data has.}
                   lastRound:
                     type: object
                     description: In a switchover the round after which no pod has written.
@@ -109,7 +127,7 @@ spec:
                   isPrimaryFenced: {type: boolean, description: Whether every lease from before the takeover has expired.}
                   round:
                     type: object
-                    description: Its newest round. It is reported only while the primary is not ready and during a takeover.
+                    description: Its newest round. It is reported only while the primary is not ready or lacks data and during a takeover.
                     properties:
                       id: {type: string, description: The round.}
                       time: {type: string, format: date-time, description: When the primary took it.}

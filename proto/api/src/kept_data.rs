@@ -1,6 +1,7 @@
 //! A node's list of the data that it keeps aside: deleted claims, old copies of claims, and deleted snapshots.
 
 use super::ObjectMeta;
+use jiff::Timestamp;
 use kubus_proto::local_data::{DELETED_VOLUMES, annotation};
 use kubus_proto::local_snapshots::Request;
 use serde::{Deserialize, Serialize};
@@ -31,6 +32,10 @@ pub struct Entry {
     pub volume: String,
     /// `None` if only a purge removes it.
     pub until: Option<String>,
+    /// For an old copy whose age is known: the name of its volume's directory, and the time of its data.
+    pub directory: String,
+    #[serde(rename = "dataTime")]
+    pub data_time: Option<Timestamp>,
 }
 
 /// What a Node lists, by ID.

@@ -32,6 +32,7 @@ pub mod hold;
 pub mod host;
 pub mod host_operation;
 pub mod image;
+pub mod lineage;
 pub mod outage;
 pub mod recreate;
 pub mod release_guard;

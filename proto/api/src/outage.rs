@@ -2,7 +2,8 @@
 
 use crate::backups::newest_backup;
 use crate::host::REBOOTING_UNTIL;
-use crate::standby::{Cause, Failover, Obstacle, Protection, VolumeStandby};
+use crate::standby::{Cause, ClaimName, Failover, Obstacle, Protection, VolumeStandby};
+use crate::{ObjectMeta, kept_data};
 use jiff::Timestamp;
 use kubus_proto::duration::human;
 use serde_json::Value;
@@ -14,6 +15,17 @@ const BACKUP_TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 /// The next step for a host that does not respond.
 pub fn lost_command(host: &str) -> String {
     format!("kubus host lost {host}    # if it is gone for good; this shows what would be lost, and asks first")
+}
+
+/// Words that follow the data of a claim whose `primary` has booted from an older disk. `time` is that of the standby's data.
+pub fn outdated_predicate(primary: &str, standby: &str, time: Timestamp) -> String {
+    format!("has gone back in time on {primary}: its standby on {standby} has newer data, from {time:.0}")
+}
+
+/// The next step for such a claim.
+pub fn adopt_command(claim: &ClaimName, primary: &str, standby: &str) -> String {
+    let ClaimName { namespace, name } = claim;
+    format!("kubus volume adopt {name} -n {namespace} --node {standby}    # or --node {primary} for the older data")
 }
 
 /// When the planned reboot of a Node with these annotations is overdue. `None` if it is, or if there is no such reboot.
@@ -35,16 +47,46 @@ pub enum Fallback {
         name: String,
         time: Option<Timestamp>,
     },
+    OldCopy {
+        node: String,
+        time: Timestamp,
+    },
     Nothing,
 }
 
 impl Fallback {
-    /// For the PersistentVolume `volume` on the node `host`. `ledger` is as for [`newest_backup`].
-    pub fn find(volume: &str, host: &str, standby: Option<&VolumeStandby>, ledger: &Value) -> Self {
-        standby.and_then(|standby| Self::from_standby(standby, host)).unwrap_or_else(|| {
-            let Some(name) = newest_backup(ledger, volume) else { return Self::Nothing };
-            Self::Backup { time: backup_time(&name), name }
-        })
+    /// The newest of the backups and old copies of the PersistentVolume `volume`, whose data is in `path`.
+    ///
+    /// `ledger` is as for [`newest_backup`], and `nodes` are the Nodes that are ready.
+    pub fn without_standby<'a>(
+        volume: &str,
+        path: &str,
+        ledger: &Value,
+        nodes: impl IntoIterator<Item = &'a ObjectMeta>,
+    ) -> Self {
+        let directory = path.rsplit('/').next().unwrap_or_default();
+        let mut sources = Vec::new();
+        for node in nodes {
+            let copies = kept_data::entries(node).into_values().filter(|entry| entry.directory == directory);
+            let copy = |time| Self::OldCopy { node: node.name.clone().unwrap_or_default(), time };
+            sources.extend(copies.filter_map(|entry| entry.data_time).map(copy));
+        }
+        sources.extend(newest_backup(ledger, volume).map(|name| Self::Backup { time: backup_time(&name), name }));
+        sources.into_iter().max_by_key(Self::time).unwrap_or(Self::Nothing)
+    }
+
+    /// For a volume on the node `host`: its standby if that can be used, or else this.
+    pub fn unless_standby(self, host: &str, standby: Option<&VolumeStandby>) -> Self {
+        standby.and_then(|standby| Self::from_standby(standby, host)).unwrap_or(self)
+    }
+
+    /// The time of a backup's or an old copy's data.
+    pub fn time(&self) -> Option<Timestamp> {
+        match self {
+            Self::Backup { time, .. } => *time,
+            Self::OldCopy { time, .. } => Some(*time),
+            Self::Takeover(_) | Self::Standby { .. } | Self::Nothing => None,
+        }
     }
 
     fn from_standby(standby: &VolumeStandby, host: &str) -> Option<Self> {
@@ -55,7 +97,7 @@ impl Fallback {
             return is_following.then(|| Self::Takeover(spec.primary.clone()));
         }
         let has_copy = matches!(standby.protection(), Protection::Current | Protection::Behind(_));
-        if !has_copy || spec.obstacle == Some(Obstacle::StandbyUnavailable) {
+        if !has_copy || matches!(spec.obstacle, Some(Obstacle::StandbyUnavailable | Obstacle::NewerCopy)) {
             return None;
         }
         let report = standby.status.standby.as_ref()?;
@@ -82,6 +124,7 @@ impl Fallback {
                 format!("has a standby on {node}, but is not failed over: {}", obstacle.explanation())
             }
             Self::Backup { name, time } => format!("has a backup{}: {name}", age(time)),
+            Self::OldCopy { node, time } => format!("has an old copy on {node}, with data from {time:.0}"),
             Self::Nothing => "has no usable standby and no known backup".to_owned(),
         }
     }

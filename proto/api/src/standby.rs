@@ -2,6 +2,7 @@
 //!
 //! The controller manager writes the spec, and the two nodes write the status. `kubus-failover` has the rules.
 
+use super::lineage::Lineage;
 use super::merge_patch::difference;
 use super::{ClusterResourceScope, Kind, Object};
 use jiff::Timestamp;
@@ -16,6 +17,8 @@ pub const FAILOVER: &str = "kubus.io/failover";
 pub const FENCED_ADDRESSES: &str = "kubus.io/fenced-addresses";
 /// A standby is behind once it lacks writes of this age. It is then a problem, and is not promoted automatically.
 pub const LAG_LIMIT: Duration = Duration::from_secs(60);
+/// How often a volume without writes gets a round, which shows that its standby still has everything.
+pub const IDLE_ROUND_INTERVAL: Duration = Duration::from_mins(5);
 
 /// It has the name of its PersistentVolume.
 pub type VolumeStandby = Object<VolumeStandbySpec>;
@@ -89,6 +92,10 @@ pub struct VolumeStandbySpec {
     pub promotion: Option<Promotion>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub former_primaries: Vec<FormerPrimary>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub abandoned_round: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_claim_deleted: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +130,8 @@ pub enum Obstacle {
     TooOld,
     /// The primary is down, and so is the standby, or it has no complete round.
     StandbyUnavailable,
+    /// The primary is down, and a backup or an old copy has newer data than the standby.
+    NewerCopy,
 }
 
 impl Obstacle {
@@ -139,6 +148,7 @@ impl Obstacle {
             }
             Self::TooOld => "its standby lacks more than a minute of writes",
             Self::StandbyUnavailable => "its standby is down too, or has no complete copy",
+            Self::NewerCopy => "a backup or an old copy has newer data than its standby",
         }
     }
 }
@@ -198,6 +208,12 @@ pub struct PrimaryReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behind_since: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub unsent_since: Option<Timestamp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newer_round: Option<Round>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub last_round: Option<Round>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
@@ -212,7 +228,7 @@ pub struct StandbyReport {
     pub is_behind: bool,
     pub is_primary_silent: bool,
     pub is_primary_fenced: bool,
-    /// Only while the primary is not ready, or during a takeover. It would cost a write every few seconds.
+    /// Only while the primary is not ready or lacks data, or during a takeover. It would cost a write every few seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub round: Option<Round>,
 }
@@ -229,6 +245,19 @@ pub enum Protection {
     Behind(Timestamp),
 }
 
+fn next_round_deadline(round: Timestamp) -> Timestamp {
+    round.checked_add(IDLE_ROUND_INTERVAL + LAG_LIMIT).unwrap_or(Timestamp::MAX)
+}
+
+/// Whether the standbys of volumes that pods use together are their best source. Each comes with the time of its newest
+/// other copy.
+///
+/// The taint, automatic failover and `kubus host lost` all decide by this. The standbys are from one point in time, so they
+/// are taken together unless every volume has something newer.
+pub fn are_standbys_newest<'a>(group: impl IntoIterator<Item = (&'a VolumeStandby, Option<Timestamp>)>) -> bool {
+    group.into_iter().any(|(object, other)| object.is_standby_as_new_as(other))
+}
+
 impl VolumeStandby {
     /// The primary's report, unless it is from before the last change of the spec.
     pub fn primary_report(&self) -> Option<&PrimaryReport> {
@@ -242,10 +271,56 @@ impl VolumeStandby {
         (report.node == self.spec.standby && report.epoch == self.spec.epoch).then_some(report)
     }
 
+    /// The primary's last report, from whichever epoch.
+    fn last_of_primary(&self) -> Option<&PrimaryReport> {
+        self.status.primary.as_ref().filter(|report| report.node == self.spec.primary)
+    }
+
+    fn last_of_standby(&self) -> Option<&StandbyReport> {
+        self.status.standby.as_ref().filter(|report| report.node == self.spec.standby)
+    }
+
+    /// The standby's round, if the primary has found that its own data is older.
+    pub fn newer_round(&self) -> Option<&Round> {
+        self.last_of_primary()?.newer_round.as_ref().filter(|round| round.id != self.spec.abandoned_round)
+    }
+
+    /// Whether the primary has lost the volume, or has older data than the standby.
+    pub fn primary_lacks_data(&self) -> bool {
+        self.newer_round().is_some() || self.last_of_primary().is_some_and(|report| report.is_data_missing)
+    }
+
+    /// The standby has every write from before this time. `None` until a node has reported enough to tell.
+    pub fn standby_time(&self) -> Option<Timestamp> {
+        let round = self.last_of_standby()?.round.as_ref().map(|round| round.time);
+        match (round, self.unsent_since()) {
+            // A primary that has no snapshot left counts from when it noticed that.
+            (Some(round), Some(since)) => Some(since.clamp(round, next_round_deadline(round))),
+            (round, since) => round.or(since),
+        }
+    }
+
+    fn unsent_since(&self) -> Option<Timestamp> {
+        self.last_of_primary().and_then(|report| report.unsent_since.or(report.behind_since))
+    }
+
+    /// Whether the standby has what another copy with data from `other` has.
+    ///
+    /// An idle claim gets few rounds. So a standby that no node has reported as lagging counts as current until its next
+    /// round was due.
+    pub fn is_standby_as_new_as(&self, other: Option<Timestamp>) -> bool {
+        let is_lagging = self.unsent_since().is_some() || self.last_of_standby().is_some_and(|report| report.is_behind);
+        match self.standby_time() {
+            time if is_lagging => time >= other,
+            Some(time) => Some(next_round_deadline(time)) >= other,
+            None => true,
+        }
+    }
+
     /// By the nodes' last reports. Whether the nodes are still up is not in this object.
     pub fn protection(&self) -> Protection {
-        let primary = self.status.primary.as_ref().filter(|report| report.node == self.spec.primary);
-        let standby = self.status.standby.as_ref().filter(|report| report.node == self.spec.standby);
+        let primary = self.last_of_primary();
+        let standby = self.last_of_standby();
         if self.spec.standby.is_empty() {
             return Protection::NoStandby;
         }

@@ -12,8 +12,8 @@ mod party;
 mod plan;
 pub mod relocation;
 
-pub use party::{Duty, Lease, Local, Party, Progress, Record};
-pub use plan::{Group, Member, NodeState, Step, Volume, plan};
+pub use party::{Duty, Lease, Local, Party, Progress, Record, Renewal};
+pub use plan::{Group, Member, NodeState, Step, Volume, plan, retire};
 
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(3);
 pub const FENCE_WAIT: Duration = Duration::from_secs(18);
 /// The standby reports a primary that has not renewed for this long.
 pub const SILENCE: Duration = Duration::from_secs(10);
+/// How long pods wait after the agent's start for the standby to confirm that it has no newer data.
+pub const COMPARISON_WAIT: Duration = Duration::from_secs(15);
 /// A standby whose node has been down for this long is replaced. A reboot should not cost a full copy.
 pub const REPLACEMENT_DELAY: Duration = Duration::from_secs(180);
 /// The same for a node that is cordoned. It has the data, but could not run the pods.

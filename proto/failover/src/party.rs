@@ -1,7 +1,8 @@
 //! One node's part in one VolumeStandby: its lease, its duties and its report. Times are on the node's monotonic clock.
 
-use crate::{FENCE_WAIT, LEASE, SILENCE};
+use crate::{COMPARISON_WAIT, FENCE_WAIT, LEASE, SILENCE};
 use jiff::Timestamp;
+use kubus_api::lineage::Lineage;
 use kubus_api::standby::{
     Cause, Failover, FormerPrimary, PrimaryReport, Protection, Round, StandbyReport, VolumeStandby, VolumeStandbySpec,
     VolumeStandbyStatus,
@@ -21,6 +22,9 @@ pub struct Record {
     pub is_behind: bool,
     /// On the primary: its snapshots are those of another standby.
     pub has_stale_snapshots: bool,
+    /// On the primary: the standby's round, if this node's data is older.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newer_round: Option<Round>,
 }
 
 /// How far the primary's rounds have come.
@@ -28,7 +32,17 @@ pub struct Record {
 pub struct Progress {
     /// Set if the standby lacks writes from over `LAG_LIMIT` ago, or has no round in common with the primary.
     pub behind_since: Option<Timestamp>,
+    /// Set as soon as a round with writes has failed or is late. A backup from after it is newer than the standby.
+    pub unsent_since: Option<Timestamp>,
     pub error: String,
+}
+
+/// What a primary says when it asks for a lease.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Renewal {
+    pub is_behind: bool,
+    /// Its last lease has expired, so its pods do not serve.
+    pub is_fenced: bool,
 }
 
 /// What the node has.
@@ -41,6 +55,9 @@ pub struct Local {
     pub has_replica: bool,
     /// The newest synced round in it.
     pub round: Option<Round>,
+    pub replica_lineage: Lineage,
+    /// The result of a [`Duty::ReadLineage`], and the epoch in which it began. It is dropped if the volume is replaced or lost.
+    pub lineage: Option<(u64, Lineage)>,
     /// Whether a duty or the reception of a round is under way.
     pub is_busy: bool,
     /// Whether the kernel applies the lease to every pod that uses the volume.
@@ -61,6 +78,10 @@ pub enum Duty {
         is_last: bool,
     },
     DropSnapshots,
+    /// Read the lineage of the volume, also if the node keeps that as a deleted claim.
+    ReadLineage {
+        epoch: u64,
+    },
     /// Make the replica the volume. A directory that is in the way is kept aside.
     Promote,
     /// Make the volume a replica, since the new primary has all of it.
@@ -69,7 +90,16 @@ pub enum Duty {
     KeepAside,
     /// Keep the replica as an old copy. Nothing shows that another node has its data.
     SetReplicaAside,
+    /// The same for a deleted claim, so that the deletion can be undone.
+    KeepReplicaAsDeleted,
     DiscardReplica,
+}
+
+impl Duty {
+    /// Whether the rounds of the volume's group wait for it. A round without the volume would part it from the others.
+    pub fn precedes_rounds(self) -> bool {
+        matches!(self, Self::ReadLineage { .. } | Self::DropSnapshots)
+    }
 }
 
 /// Whether the volume's pods may use the network.
@@ -104,14 +134,28 @@ pub struct Party {
     /// When this node first saw the spec's epoch.
     epoch_seen_at: Duration,
     stop_time: Option<Timestamp>,
+    started_at: Duration,
+    /// Whether the volume is from before this agent's start, and has not been compared with its standby since.
+    is_unconfirmed: bool,
 }
 
 fn is_fencing(spec: &VolumeStandbySpec) -> bool {
     matches!(spec.takeover, Some(Cause::Automatic | Cause::Declared))
 }
 
-fn has_data(object: &VolumeStandby) -> bool {
-    object.primary_report().is_some_and(|report| !report.is_data_missing)
+/// What becomes of a replica whose node is no longer the standby. It is deleted only if the primary shows that its own data
+/// contains the replica's. A role shows nothing: the primary may have been restored or rolled back, or have lost its disk.
+fn fate_of_replica(object: &VolumeStandby, local: &Local) -> Option<Duty> {
+    let spec = &object.spec;
+    let keep = if spec.is_claim_deleted { Duty::KeepReplicaAsDeleted } else { Duty::SetReplicaAside };
+    if local.is_primary_down || local.round.is_none() {
+        return Some(keep);
+    }
+    if !object.primary_report()?.lineage.as_ref()?.contains(&local.replica_lineage) {
+        return Some(keep);
+    }
+    // Until the next standby has caught up, this is the only second copy.
+    (spec.standby.is_empty() || object.protection() == Protection::Current).then_some(Duty::DiscardReplica)
 }
 
 impl Party {
@@ -119,6 +163,8 @@ impl Party {
     pub fn new(node: &str, record: Record, now: Duration) -> Self {
         Self {
             node: node.to_owned(),
+            is_unconfirmed: record.spec.primary == node && !record.spec.standby.is_empty(),
+            started_at: now,
             record,
             stored: Stored::Unread,
             granted_at: None,
@@ -189,6 +235,8 @@ impl Party {
         let has_other_standby = was_primary && !old.standby.is_empty() && spec.standby != old.standby;
         self.record.has_stale_snapshots =
             spec.primary == self.node && (self.record.has_stale_snapshots || has_other_standby);
+        let has_same_pair = spec.primary == self.node && spec.standby == old.standby;
+        self.record.newer_round.take_if(|round| !has_same_pair || round.id == spec.abandoned_round);
         self.record.spec = spec;
         self.stored = object.map_or(Stored::Missing, |object| Stored::Present(Box::new(object)));
 
@@ -215,8 +263,22 @@ impl Party {
         }
     }
 
-    /// What a renewal tells the standby.
-    pub fn is_behind(&self, local: &Local) -> bool {
+    /// What the primary tells the standby every `RENEWAL_INTERVAL`.
+    pub fn renewal(&self, local: &Local, now: Duration) -> Renewal {
+        Renewal { is_behind: self.is_behind(local), is_fenced: self.served_until(now) < now }
+    }
+
+    /// `now`, or the end of the last lease if that is earlier. A fenced pod acknowledges no write, so the time since then
+    /// does not count towards the standby's lag.
+    pub fn served_until(&self, now: Duration) -> Duration {
+        if !self.is_primary() || !self.record.is_gated {
+            return now;
+        }
+        // A lease of the previous agent began before this one's start.
+        now.min(self.granted_at.unwrap_or(self.started_at) + LEASE)
+    }
+
+    fn is_behind(&self, local: &Local) -> bool {
         match &local.progress {
             _ if self.record.has_stale_snapshots => true,
             Some(progress) => progress.behind_since.is_some(),
@@ -235,15 +297,18 @@ impl Party {
     }
 
     /// On the standby: returns whether it grants a renewal.
-    pub fn renew(&mut self, sender: &str, is_behind: bool, now: Duration) -> bool {
+    pub fn renew(&mut self, sender: &str, renewal: Renewal, now: Duration) -> bool {
         if !self.is_standby() || self.record.spec.primary != sender {
             return false;
         }
-        self.heard_at = now;
+        // A primary that gets no grant, as behind a one-way partition, is heard but does not serve.
+        if !renewal.is_fenced {
+            self.heard_at = now;
+        }
         if is_fencing(&self.record.spec) {
             return false;
         }
-        self.record.is_behind = is_behind;
+        self.record.is_behind = renewal.is_behind;
         true
     }
 
@@ -273,6 +338,20 @@ impl Party {
     /// [`Duty::DropSnapshots`] has succeeded.
     pub fn snapshots_dropped(&mut self) {
         self.record.has_stale_snapshots = false;
+    }
+
+    /// A round has compared the volume with the standby's replica, and found this round that the volume lacks, or none.
+    pub fn compared(&mut self, newer_round: Option<Round>) {
+        self.is_unconfirmed = false;
+        let spec = &self.record.spec;
+        self.record.newer_round = newer_round.filter(|round| self.is_primary() && round.id != spec.abandoned_round);
+    }
+
+    /// Whether pods are to wait, since this node may have booted from an older disk. A standby that cannot be asked must not
+    /// stop them for long.
+    pub fn awaits_comparison(&self, is_standby_down: bool, now: Duration) -> bool {
+        let has_standby = self.is_primary() && !self.record.spec.standby.is_empty();
+        self.is_unconfirmed && has_standby && !is_standby_down && now < self.started_at + COMPARISON_WAIT
     }
 
     pub fn lease(&self) -> Lease {
@@ -315,12 +394,7 @@ impl Party {
         match &self.stored {
             Stored::Unread => None,
             Stored::Missing => Some(Duty::SetReplicaAside),
-            Stored::Present(object) if object.spec.failover == Failover::None => Some(Duty::DiscardReplica),
-            Stored::Present(object) if object.protection() == Protection::Current => Some(Duty::DiscardReplica),
-            Stored::Present(object) if object.spec.standby.is_empty() && has_data(object) && !local.is_primary_down => {
-                Some(Duty::DiscardReplica)
-            }
-            Stored::Present(_) => local.is_primary_down.then_some(Duty::SetReplicaAside),
+            Stored::Present(object) => fate_of_replica(object, local),
         }
     }
 
@@ -330,6 +404,10 @@ impl Party {
             let is_promoted = spec.promotion.as_ref().is_some_and(|promotion| !promotion.is_complete);
             return Some(if is_promoted && local.round.is_some() { Duty::Promote } else { Duty::SetReplicaAside });
         }
+        // The pods of a takeover wait for the last round, and nothing is reported during a fence.
+        if self.object().is_some() && spec.takeover.is_none() && self.lineage(local).is_none() {
+            return Some(Duty::ReadLineage { epoch: spec.epoch });
+        }
         if self.record.has_stale_snapshots {
             return Some(Duty::DropSnapshots);
         }
@@ -337,6 +415,12 @@ impl Party {
             return None;
         }
         Some(Duty::Send { is_last: spec.takeover.is_some() && !local.is_used })
+    }
+
+    /// Only one from this epoch has every round that a former standby may have.
+    fn lineage<'a>(&self, local: &'a Local) -> Option<&'a Lineage> {
+        let (epoch, lineage) = local.lineage.as_ref()?;
+        (*epoch == self.record.spec.epoch).then_some(lineage)
     }
 
     fn last_round<'a>(&self, local: &'a Local) -> Option<&'a Round> {
@@ -388,6 +472,9 @@ impl Party {
             is_data_missing: !local.has_volume,
             stop_time: self.stop_time,
             behind_since: progress.behind_since,
+            unsent_since: progress.unsent_since,
+            newer_round: self.record.newer_round.clone(),
+            lineage: self.lineage(local).cloned(),
             last_round: self.last_round(local).cloned(),
             error: progress.error,
         })
@@ -397,6 +484,9 @@ impl Party {
         let spec = &self.record.spec;
         let is_automatic = spec.failover == Failover::Automatic;
         let has_waited = !is_automatic || now >= self.epoch_seen_at + FENCE_WAIT;
+        let may_be_needed = local.is_primary_down
+            || spec.takeover.is_some()
+            || self.object().is_some_and(VolumeStandby::primary_lacks_data);
         StandbyReport {
             node: self.node.clone(),
             epoch: spec.epoch,
@@ -405,7 +495,7 @@ impl Party {
             is_primary_silent: is_automatic && now >= self.heard_at + SILENCE,
             // A round that is being received could still replace the one that is reported.
             is_primary_fenced: is_fencing(spec) && has_waited && !local.is_busy,
-            round: local.round.clone().filter(|_| local.is_primary_down || spec.takeover.is_some()),
+            round: if may_be_needed { local.round.clone() } else { None },
         }
     }
 }

@@ -3,7 +3,8 @@
 use crate::{CORDON_DELAY, REPLACEMENT_DELAY};
 use jiff::Timestamp;
 use kubus_api::standby::{
-    Cause, ClaimName, Failover, FormerPrimary, Obstacle, Promotion, Round, VolumeStandby, VolumeStandbySpec,
+    Cause, ClaimName, Failover, FormerPrimary, Obstacle, Promotion, Protection, Round, VolumeStandby,
+    VolumeStandbySpec, are_standbys_newest,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,6 +36,8 @@ pub struct Volume {
     pub has_stranded_pods: bool,
     /// Those of its pods on `node`.
     pub pod_addresses: Vec<String>,
+    /// The time of the data in its newest backup or old copy. It is needed only while `node` is down.
+    pub other_copy_time: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug)]
@@ -74,6 +77,19 @@ pub fn plan(group: &Group, now: Timestamp) -> Vec<Option<Step>> {
     group.members.iter().map(|member| Planner { group, now }.step(member)).collect()
 }
 
+/// The spec that ends the roles after the claim's deletion.
+pub fn retire(spec: &VolumeStandbySpec) -> VolumeStandbySpec {
+    VolumeStandbySpec {
+        standby: String::new(),
+        failover: Failover::None,
+        takeover: None,
+        obstacle: None,
+        is_claim_deleted: true,
+        epoch: spec.epoch + 1,
+        ..spec.clone()
+    }
+}
+
 struct Planner<'a> {
     group: &'a Group,
     now: Timestamp,
@@ -87,6 +103,7 @@ impl Planner<'_> {
         spec.directory = volume.directory.clone();
         spec.bytes = volume.bytes;
         spec.group = self.group.name.clone();
+        spec.is_claim_deleted = false;
         let Some(object) = &member.object else {
             spec.primary = volume.node.clone();
             self.assign(&mut spec);
@@ -150,19 +167,51 @@ impl Planner<'_> {
         let primary = &object.spec.primary;
         let is_out_of_service = self.group.nodes.get(primary).is_some_and(|node| node.is_out_of_service);
         let is_requested = self.siblings(object).any(|other| other.spec.takeover == Some(Cause::Declared));
-        let lacks_data =
-            |other: &VolumeStandby| other.status.primary.as_ref().is_some_and(|report| report.is_data_missing);
         if self.is_down(primary) {
             is_out_of_service || is_requested
         } else {
-            is_requested && self.siblings(object).any(lacks_data)
+            is_requested && self.siblings(object).any(VolumeStandby::primary_lacks_data)
         }
+    }
+
+    /// Whether the standby has data that its primary lacks, so that no other node could take its place.
+    fn is_irreplaceable(&self, spec: &VolumeStandbySpec) -> bool {
+        let has_only_copy = |other: &VolumeStandby| {
+            (&other.spec.primary, &other.spec.standby) == (&spec.primary, &spec.standby)
+                && other.primary_lacks_data()
+                && other.protection() != Protection::Copying
+        };
+        self.group.nodes.get(&spec.standby).is_some_and(|node| !node.is_out_of_service)
+            && self.objects().any(has_only_copy)
+    }
+
+    /// The object and its siblings, each with the time of its newest backup or old copy.
+    fn with_other_copies<'a>(
+        &'a self,
+        object: &'a VolumeStandby,
+    ) -> impl Iterator<Item = (&'a VolumeStandby, Option<Timestamp>)> {
+        let members = self.group.members.iter();
+        let all = members.filter_map(|member| Some((member.object.as_ref()?, member.volume.other_copy_time)));
+        all.filter(|(other, _)| other.spec.primary == object.spec.primary)
+    }
+
+    fn has_newer_copy(&self, object: &VolumeStandby) -> bool {
+        !are_standbys_newest(self.with_other_copies(object))
+    }
+
+    /// Whether the standby has yet to report the round that another copy is to be compared with.
+    fn awaits_round(&self, object: &VolumeStandby) -> bool {
+        self.with_other_copies(object).any(|(other, time)| time.is_some() && other.standby_time().is_none())
     }
 
     /// Chooses the standby and the kind of failover. The primary is up, so it will acknowledge a new epoch.
     fn assign(&self, spec: &mut VolumeStandbySpec) {
         let group = self.group;
-        let standby = if group.failover == Failover::None { None } else { self.choose_standby(spec) };
+        let standby = match group.failover {
+            Failover::None => None,
+            _ if self.is_irreplaceable(spec) => Some(spec.standby.clone()),
+            _ => self.choose_standby(spec),
+        };
         let lacks_node = match standby.as_ref().and_then(|node| group.nodes.get(node)) {
             Some(node) => !node.is_suitable && group.failover == Failover::Automatic,
             None => group.failover != Failover::None,
@@ -220,14 +269,24 @@ impl Planner<'_> {
             // A taint alone must not part a pod's claims, since their host may return with all of them.
             let is_requested = self.siblings(object).any(|other| other.spec.takeover == Some(Cause::Declared));
             let has_copy = has_own_copy(object) && (is_requested || self.siblings(object).all(has_own_copy));
-            spec.obstacle = (!has_copy || self.is_down(&spec.standby)).then_some(Obstacle::StandbyUnavailable);
-            has_copy.then_some(Cause::Declared)
+            // A user who requests the takeover has seen the other copies.
+            let is_outdone = !is_requested && self.has_newer_copy(object);
+            spec.obstacle = if !has_copy || self.is_down(&spec.standby) {
+                Some(Obstacle::StandbyUnavailable)
+            } else {
+                is_outdone.then_some(Obstacle::NewerCopy)
+            };
+            (has_copy && !is_outdone && (is_requested || !self.awaits_round(object))).then_some(Cause::Declared)
         } else if self.group.failover == Failover::Automatic {
             spec.obstacle = self.siblings(object).find_map(|other| self.obstacle_to_failover(other));
             // The Node's condition alone may be the fault of the control plane.
             let is_silent = object.standby_report().is_some_and(|report| report.is_primary_silent);
             (spec.obstacle.is_none() && is_silent && !is_fencing).then_some(Cause::Automatic)
         } else {
+            spec.obstacle.take_if(|obstacle| *obstacle == Obstacle::NewerCopy);
+            if self.has_newer_copy(object) {
+                spec.obstacle = Some(Obstacle::NewerCopy);
+            }
             None
         };
         if cause.is_some() {
@@ -244,6 +303,9 @@ impl Planner<'_> {
         let Some(standby) = standby.filter(|_| self.group.nodes.get(&spec.standby).is_some_and(can_run_pods)) else {
             return Some(Obstacle::StandbyUnavailable);
         };
+        if self.has_newer_copy(object) {
+            return Some(Obstacle::NewerCopy);
+        }
         if standby.is_behind || object.status.primary.as_ref().is_some_and(|report| report.behind_since.is_some()) {
             return Some(Obstacle::TooOld);
         }

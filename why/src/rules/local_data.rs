@@ -9,8 +9,8 @@ use crate::report::ObjectRef;
 use crate::typed::{Claim, Event, OrEmpty, Pod};
 use crate::view::{CLAIM, Lookup, NODE, View};
 use k8s_openapi::api::core::v1;
-use kubus_api::outage::{Fallback, lost_command};
-use kubus_api::standby::Obstacle;
+use kubus_api::outage::{Fallback, adopt_command, lost_command, outdated_predicate};
+use kubus_api::standby::{Obstacle, VolumeStandby};
 use kubus_proto::marker::{DATA_MISSING, NEXT_STEP, NODE_NOT_READY, ON_NODE, claim_data};
 use kubus_proto::selector::is_dns_label;
 use kubus_proto::storage::directory_of;
@@ -24,7 +24,7 @@ const PODS_LIMIT: usize = 4;
 /// The problem with the data of a bound claim.
 pub fn of_claim(view: &View, claim: Claim) -> Option<Finding> {
     view.optional(|| {
-        outage(view, claim).or_else(|| {
+        outage(view, claim).or_else(|| outdated(view, claim)).or_else(|| {
             let pods = storage::consumers(view, claim)?;
             let waiting = pods.into_iter().filter(|pod| !pod.is_finished() && !pod.is_ready());
             waiting.take(PODS_LIMIT).find_map(|pod| reported(view, pod, claim.name()))
@@ -37,7 +37,8 @@ pub fn under(view: &View, pod: Pod) -> Option<Finding> {
     view.optional(|| {
         pod::claims(pod).into_iter().find_map(|name| {
             let claim = view.get_of::<v1::PersistentVolumeClaim>(pod.namespace(), &name).found();
-            let finding = claim.and_then(|claim| outage(view, claim)).or_else(|| reported(view, pod, &name))?;
+            let known = claim.and_then(|claim| outage(view, claim).or_else(|| outdated(view, claim)));
+            let finding = known.or_else(|| reported(view, pod, &name))?;
             let finding = finding.about(ObjectRef::new(CLAIM, pod.namespace(), &name));
             Some(Finding::through(phrase!("is waiting for the data of its claim {}", Name(&name)), finding))
         })
@@ -57,7 +58,7 @@ fn outage(view: &View, claim: Claim) -> Option<Finding> {
         Lookup::Missing(_) => None,
         Lookup::Found(_) | Lookup::Unknown => return None,
     };
-    let fallback = stranded::fallback(view, volume.name(), host);
+    let fallback = stranded::fallback(view, volume, host);
     let source = fallback.as_ref().map(|found| Name(found.predicate(failed_node.and_then(stranded::failure_time))));
     let summary = match &fallback {
         Some(Fallback::Takeover(_)) => phrase!("{}", source),
@@ -85,6 +86,16 @@ fn outage(view: &View, claim: Claim) -> Option<Finding> {
         }
         _ => finding,
     })
+}
+
+/// A claim's node has booted from an older disk.
+fn outdated(view: &View, claim: Claim) -> Option<Finding> {
+    let standby = view.get(stranded::STANDBY, "", claim.spec.volume_name.as_deref()?).found()?;
+    let standby: &VolumeStandby = standby.decoded()?;
+    let spec = &standby.spec;
+    let predicate = outdated_predicate(&spec.primary, &spec.standby, standby.newer_round()?.time);
+    let finding = Finding::unhealthy("VolumeLost", phrase!("has data that {}", Name(predicate)));
+    Some(finding.next(adopt_command(&spec.claim, &spec.primary, &spec.standby)))
 }
 
 fn without_node(view: &View, host: &str, summary: Phrase) -> Finding {

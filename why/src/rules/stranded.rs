@@ -10,7 +10,7 @@ use kubus_api::backups::{LedgerSpec, VOLUMES_LEDGER};
 use kubus_api::outage::Fallback;
 use kubus_api::standby::{VolumeStandby, VolumeStandbySpec};
 use kubus_api::{API_VERSION, Kind as _};
-use kubus_proto::storage::{HOSTNAME, LOCAL_FINALIZER};
+use kubus_proto::storage::{HOSTNAME, LOCAL_FINALIZER, directory_of};
 
 pub const STANDBY: Kind = (API_VERSION, VolumeStandbySpec::KIND);
 const LEDGER: Kind = (API_VERSION, LedgerSpec::KIND);
@@ -36,13 +36,16 @@ pub fn failure_time(node: Node) -> Option<Timestamp> {
 }
 
 /// `None` if the user may not read a source that the volume could have.
-pub fn fallback(view: &View, volume: &str, host: &str) -> Option<Fallback> {
-    let standby = view.optional(|| view.get(STANDBY, "", volume));
+pub fn fallback(view: &View, volume: Volume, host: &str) -> Option<Fallback> {
+    let standby = view.optional(|| view.get(STANDBY, "", volume.name()));
     let ledger = view.optional(|| view.get(LEDGER, "", VOLUMES_LEDGER));
     let is_unknown = matches!(standby, Lookup::Unknown) || matches!(ledger, Lookup::Unknown);
     let standby = standby.found().and_then(|standby| standby.decoded::<VolumeStandby>());
     let ledger = ledger.found().map_or(&serde_json::Value::Null, |ledger| &ledger.json);
-    match Fallback::find(volume, host, standby, ledger) {
+    let nodes: Vec<Node> = view.optional(|| view.list_of("", Filter::All)).unwrap_or_default();
+    let ready = nodes.iter().filter(|node| node.has_condition("Ready")).map(|node| &node.whole.metadata);
+    let path = directory_of(volume.whole).unwrap_or_default();
+    match Fallback::without_standby(volume.name(), path, ledger, ready).unless_standby(host, standby) {
         Fallback::Nothing if is_unknown => None,
         found => Some(found),
     }
@@ -59,15 +62,12 @@ pub struct Stranded {
 pub fn on_node(view: &View, node: Node) -> Stranded {
     let volumes: Vec<Volume> = view.optional(|| view.list_of("", Filter::All)).unwrap_or_default();
     let is_there = |volume: &Volume| volume.status.phase.or_empty() == "Bound" && host_of(*volume) == Some(node.name());
-    let mut found: Vec<(Volume, Option<Fallback>)> = volumes
-        .into_iter()
-        .filter(is_there)
-        .map(|volume| (volume, fallback(view, volume.name(), node.name())))
-        .collect();
+    let mut found: Vec<(Volume, Option<Fallback>)> =
+        volumes.into_iter().filter(is_there).map(|volume| (volume, fallback(view, volume, node.name()))).collect();
     found.sort_by_key(|(_, fallback)| match fallback {
         None | Some(Fallback::Nothing) => 0,
         Some(Fallback::Standby { obstacle: Some(_), .. }) => 1,
-        Some(Fallback::Backup { .. }) => 2,
+        Some(Fallback::Backup { .. } | Fallback::OldCopy { .. }) => 2,
         Some(Fallback::Standby { .. }) => 3,
         Some(Fallback::Takeover(_)) => 4,
     });

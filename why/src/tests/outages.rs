@@ -6,6 +6,8 @@ use crate::{endangered_claims, explain_redacted};
 const DOWN: &str = "status: {conditions: [{type: Ready, status: Unknown, lastTransitionTime: '2027-01-08T12:00:00Z'}]}";
 const BEHIND: &str = "status: {primary: {behindSince: AGO:300, error: disk full}}";
 const AUTOMATIC: &str = "metadata: {annotations: {kubus.io/failover: automatic}}";
+const OLD_COPY: &str = r#"metadata: {annotations: {kubus.io/deleted-volumes:
+    '{"copy": {"kind": "OldCopy", "directory": "d", "dataTime": "2027-01-08T11:59:00Z"}}'}}"#;
 const CLAIM: usize = 0;
 const NODE: usize = 1;
 const STANDBY: usize = 2;
@@ -80,6 +82,11 @@ async fn notification_of_a_dead_node_names_its_claims_their_sources_and_the_comm
         (vec![backup], "has a standby on n2"),
         (vec![no_standby, backup], "has a backup from 12m before the failure"),
         (vec![(STANDBY, "spec: {obstacle: StandbyUnavailable}"), backup], "has a backup from 12m"),
+        (vec![(STANDBY, "spec: {obstacle: NewerCopy}"), backup], "has a backup from 12m"),
+        (
+            vec![no_standby, backup, (STANDBY_NODE, OLD_COPY)],
+            "has an old copy on n2, with data from 2027-01-08T11:59:00Z",
+        ),
         (vec![no_standby], "has no usable standby and no known backup"),
         (vec![(STANDBY, "spec: {obstacle: TooOld}")], "has a standby on n2, but is not failed over: its standby lacks"),
         (vec![(STANDBY, "spec: {takeover: Automatic}")], "is being failed over to its standby on n2"),
@@ -98,6 +105,14 @@ async fn claim_that_is_being_failed_over_advises_no_command() {
     let report = site(&[(NODE, DOWN), (STANDBY, "spec: {takeover: Automatic}")]).explain().await;
     assert_eq!(report.summary, "is being failed over to its standby on n2");
     assert_eq!(report.next.as_deref(), Some("kubus get volumestandby v --watch"));
+}
+
+#[tokio::test]
+async fn claim_that_is_older_than_its_standby_offers_both_copies() {
+    let fake = site(&[(STANDBY, "status: {primary: {newerRound: {id: r, time: '2027-01-08T12:00:00Z'}}}")]);
+    let report = fake.explain().await;
+    assert_eq!(verdict(&report), "persistentvolumeclaim/d VolumeLost");
+    assert!(report.next.is_some_and(|next| next.starts_with("kubus volume adopt d -n a --node n2 ")));
 }
 
 #[tokio::test]

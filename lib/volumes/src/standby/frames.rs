@@ -1,6 +1,7 @@
 //! The messages of a round, as MessagePack on a byte stream. A list has an item for each of the round's volumes.
 
 use super::RoundId;
+use kubus_api::lineage::Lineage;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::io::{self, BufReader, Read, Write};
@@ -17,8 +18,9 @@ pub struct Synced {
     pub round: RoundId,
     /// The last round that has changed this volume.
     pub snapshot: RoundId,
-    /// The UUID of the file system that it came from; `None` if that was the replica itself.
-    pub source: Option<String>,
+    /// That of `snapshot`. It is unknown if release 0.6.0 has sent or received that.
+    #[serde(default)]
+    pub lineage: Lineage,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,8 +31,11 @@ pub enum Frame {
     Begin {
         index: usize,
         round: RoundId,
+        /// The UUID of the file system. Only release 0.6.0 reads it.
         source: String,
         is_full: bool,
+        #[serde(default)]
+        lineage: Lineage,
     },
     /// A block of LZ4.
     Data(ByteBuf),
@@ -39,7 +44,7 @@ pub enum Frame {
     /// The volumes without a stream have not changed.
     Commit(RoundId),
     Committed,
-    /// The primary has nothing to send.
+    /// Release 0.6.0 sends this in place of a commit without streams.
     Unchanged,
     Failed(String),
 }

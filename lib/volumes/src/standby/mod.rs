@@ -2,8 +2,12 @@
 //!
 //! Each round takes a read-only snapshot `round-ID` at the top of the image, and sends its difference from the one that
 //! the standby has. The standby syncs it, records it, and only then acknowledges it. Until then both keep the earlier one.
+//!
+//! Without a common snapshot, the two lineages decide. A full copy replaces a replica only if it descends from it, and a
+//! primary that is older than its replica sends nothing.
 
 mod frames;
+mod lineage;
 mod receive;
 mod replicas;
 #[cfg(test)]
@@ -11,6 +15,7 @@ mod round_tests;
 mod send;
 mod subvolumes;
 
+pub use lineage::{Outdated, leave_lineage, left_lineage, read_lineage};
 pub use replicas::{Replicas, Target};
 pub use send::{Request, Source, Unsent, drop_snapshots, send};
 pub(crate) use subvolumes::snapshot_names;

@@ -7,6 +7,7 @@ use super::subvolumes::{Namespace, Top, in_namespace};
 use crate::room;
 use crate::space::Space;
 use crate::volume::Volume;
+use kubus_api::lineage::Lineage;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -22,7 +23,7 @@ const RESERVATION_INTERVAL_BYTES: usize = 64 << 20;
 struct Received {
     top: Top,
     snapshot: RoundId,
-    source: String,
+    lineage: Lineage,
 }
 
 impl Replicas {
@@ -47,13 +48,13 @@ impl Replicas {
         let mut received = BTreeMap::new();
         let round = loop {
             match link.receive()? {
-                Frame::Begin { index, round, source, is_full } => {
+                Frame::Begin { index, round, is_full, lineage, .. } => {
                     let target =
                         targets.get(index).filter(|_| !received.contains_key(&index)).ok_or_else(unexpected)?;
-                    let top = self.prepare(namespace, target, is_full.then_some(&source))?;
+                    let top = self.prepare(namespace, target, is_full.then_some(&lineage))?;
                     self.apply(namespace, target, &top, link)?;
                     verify(&top, round)?;
-                    received.insert(index, Received { top, snapshot: round, source });
+                    received.insert(index, Received { top, snapshot: round, lineage });
                 }
                 Frame::Commit(round) => break round,
                 Frame::Unchanged => return Ok(()),
@@ -63,7 +64,7 @@ impl Replicas {
         let mut entries = Vec::new();
         for (index, target) in targets.iter().enumerate() {
             let synced = match received.get(&index) {
-                Some(new) => Synced { round, snapshot: new.snapshot, source: Some(new.source.clone()) },
+                Some(new) => Synced { round, snapshot: new.snapshot, lineage: new.lineage.clone() },
                 None => Synced { round, ..self.synced(&target.directory).ok_or_else(unexpected)? },
             };
             entries.push((target.directory.clone(), synced));
@@ -77,12 +78,12 @@ impl Replicas {
         acknowledged
     }
 
-    /// Mounts a replica, which then has only its synced round. `full_copy_of` is the source of a stream without a parent.
-    fn prepare(&self, namespace: &Namespace, target: &Target, full_copy_of: Option<&String>) -> io::Result<Top> {
+    /// Mounts a replica, which then has only its synced round. `full_copy_of` is the lineage of a stream without a parent.
+    fn prepare(&self, namespace: &Namespace, target: &Target, full_copy_of: Option<&Lineage>) -> io::Result<Top> {
         let directory = &target.directory;
-        // A restore or `start-empty` has replaced the volume, so the replica may be all that is left of the old one.
-        if let Some((synced, source)) = self.synced(directory).zip(full_copy_of)
-            && synced.source.as_ref() != Some(source)
+        // After a restore, `start-empty` or a rollback of the primary's disk, the replica may be all that is left.
+        if let Some((synced, lineage)) = self.synced(directory).zip(full_copy_of)
+            && !lineage.contains(&synced.lineage)
         {
             self.set_aside(target, false)?;
         }

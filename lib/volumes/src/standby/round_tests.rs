@@ -1,6 +1,6 @@
 //! Rounds between two directories on real Btrfs images. They need root and loop devices.
 
-use super::{Replicas, Request, RoundId, Source, Target, Unsent, send};
+use super::{Outdated, Replicas, Request, RoundId, Source, Target, Unsent, send};
 use crate::{Size, Users, Volume, old_copies};
 use std::fs;
 use std::io::{self, Read, Write};
@@ -23,6 +23,7 @@ struct Node {
     replicas: Replicas,
     sources: Vec<Source>,
     root: TempDir,
+    abandoned_round: String,
 }
 
 /// A connection that breaks after so many bytes.
@@ -62,7 +63,7 @@ impl Node {
     fn new() -> Self {
         let root = tempfile::tempdir().expect("a directory");
         let sources = NAMES.map(|name| Source::new(Volume::at(&root.path().join(name)), size())).into();
-        Self { replicas: Replicas::open(root.path()), sources, root }
+        Self { replicas: Replicas::open(root.path()), sources, root, abandoned_round: String::new() }
     }
 
     fn with_volumes() -> Self {
@@ -84,7 +85,13 @@ impl Node {
     }
 
     fn round(&mut self, standby: &Self, limit: usize) -> Outcome {
-        let request = Request { id: RoundId::new(0), is_forced: false, users: &Users::new(self.root.path()) };
+        let request = Request {
+            id: RoundId::new(0),
+            is_forced: false,
+            users: &Users::new(self.root.path()),
+            abandoned_round: &self.abandoned_round,
+            on_compared: &|| {},
+        };
         let (socket, other_end) = UnixStream::pair().expect("sockets");
         let mut unsent = Vec::new();
         let mut sent = 0;
@@ -99,6 +106,25 @@ impl Node {
             )
         });
         Outcome { result, unsent, sent }
+    }
+
+    /// A node whose disk is a snapshot of this one's.
+    fn duplicate(&self) -> Self {
+        let copy = Self::new();
+        for name in NAMES {
+            let mut command = std::process::Command::new("cp");
+            command.args(["-a", "--sparse=always"]).arg(self.root.path().join(name)).arg(copy.root.path());
+            assert!(command.status().expect("cp").success());
+        }
+        copy
+    }
+
+    /// The contents of a file in each old copy.
+    fn kept(&self, name: &str) -> Vec<Vec<u8>> {
+        let root = self.root.path();
+        let read =
+            |path: &Path| Volume::within(root, path).with_files(|files| fs::read(files.join(name))).expect("read");
+        old_copies::list(root).iter().map(|copy| read(&copy.path)).collect()
     }
 
     fn promote(&self) {
@@ -165,6 +191,7 @@ fn a_volume_with_unsent_writes_is_kept_aside_instead_of_demoted() {
     nodes[0].replicas.demote(&targets()[0]).expect("set aside");
     let kept = old_copies::list(nodes[0].root.path());
     assert!(kept.len() == 1 && !kept[0].expires && !nodes[0].replicas.exists(NAMES[0]), "{kept:?}");
+    assert!(kept[0].moved_ms.is_some(), "a restore would not offer it");
 }
 
 #[test]
@@ -174,8 +201,41 @@ fn an_emptied_volume_does_not_overwrite_its_replica() {
     first_round(&mut nodes);
     nodes[0] = Node::with_volumes();
     first_round(&mut nodes);
+    assert_eq!(nodes[1].kept("orders"), [b"1"; 2]);
+}
+
+#[test]
+fn rolled_back_primary_sends_nothing_until_the_newer_round_is_abandoned() {
+    let mut nodes = [Node::with_volumes(), Node::new()];
+    nodes[0].write("orders", b"monday");
+    first_round(&mut nodes);
+    let mut monday = nodes[0].duplicate();
+    nodes[0].write("orders", b"friday");
+    let friday = first_round(&mut nodes).result.expect("sent").expect("a round");
+    let [primary, standby] = nodes;
+    drop(primary);
+
+    monday.write("other", b"1");
+    let error = monday.round(&standby, usize::MAX).result.expect_err("refused");
+    assert_eq!(error.downcast::<Outdated>().expect("its cause"), Outdated(friday));
+    assert_eq!(NAMES.map(|name| standby.replicas.round(name)), [Some(friday); 2]);
+
+    monday.abandoned_round = friday.to_string();
+    monday.round(&standby, usize::MAX).result.expect("sent");
+    assert_eq!(standby.kept("orders"), [b"friday"; 2]);
+}
+
+#[test]
+fn full_copy_of_a_descendant_replaces_the_replica_and_a_lost_ledger_does_not() {
+    let mut nodes = [Node::with_volumes(), Node::new()];
+    first_round(&mut nodes);
+    nodes[0].sources.iter().for_each(|source| super::drop_snapshots(&source.volume).expect("dropped"));
+    nodes[0].write("orders", b"1");
+    first_round(&mut nodes);
     let root = nodes[1].root.path();
-    let kept = old_copies::list(root);
-    let read = |path| Volume::within(root, path).with_files(|files| fs::read(files.join("orders"))).expect("read");
-    assert_eq!(kept.iter().map(|copy| read(&copy.path)).collect::<Vec<_>>(), [b"1"; 2]);
+    assert!(old_copies::list(root).is_empty());
+
+    fs::write(root.join(".standbys/rounds.json"), "{").expect("damaged");
+    Replicas::open(root);
+    assert_eq!(old_copies::list(root).iter().map(|copy| copy.expires).collect::<Vec<_>>(), [false; 2]);
 }

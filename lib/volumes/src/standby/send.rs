@@ -2,12 +2,14 @@
 
 use super::RoundId;
 use super::frames::{CHUNK_BYTES, Frame, Link, Synced, unexpected};
+use super::lineage::Outdated;
 use super::subvolumes::{Listing, Namespace, Top, in_namespace};
 use crate::capture::while_paused;
 use crate::room::{self, Stamp, file_system_id};
 use crate::users::Users;
 use crate::view::HAS_SUBVOLUME;
 use crate::volume::Volume;
+use kubus_api::lineage::Lineage;
 use kubus_proto::sized_volumes::Size;
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -42,6 +44,10 @@ pub struct Request<'a> {
     /// Whether to ask the standby even if no volume has changed.
     pub is_forced: bool,
     pub users: &'a Users,
+    /// The ID of a newer round of the standby that a user has given up.
+    pub abandoned_round: &'a str,
+    /// Called once the standby is known to have no newer data. Otherwise the round fails with [`Outdated`].
+    pub on_compared: &'a (dyn Fn() + Sync),
 }
 
 impl Source {
@@ -107,13 +113,14 @@ struct Open<'a> {
     source: &'a Source,
     top: Top,
     listing: Listing,
+    lineage: Lineage,
 }
 
 impl<'a> Open<'a> {
     fn new(namespace: &Namespace, source: &'a Source) -> io::Result<Self> {
         let top = namespace.mount(&source.volume)?;
         top.sync()?;
-        Ok(Self { source, listing: top.list()?, top })
+        Ok(Self { source, listing: top.list()?, lineage: top.lineage()?, top })
     }
 
     /// The standby has at least the oldest snapshot, since only its acknowledgement deletes an earlier one.
@@ -142,6 +149,15 @@ impl<'a> Open<'a> {
         synced.map(|synced| synced.snapshot).filter(|round| self.listing.find(&round.snapshot()).is_some())
     }
 
+    /// The lineage that the volume has once `round` is sent.
+    fn next_lineage(&self, round: RoundId, base: Option<RoundId>) -> Lineage {
+        self.lineage.clone().next(round.to_string(), base.is_none())
+    }
+
+    fn is_older_than(&self, synced: &Synced) -> bool {
+        self.base(Some(synced)).is_none() && self.lineage.is_older_than(&synced.lineage)
+    }
+
     fn has_changed_since(&self, base: Option<RoundId>) -> bool {
         base.is_none_or(|base| !self.listing.is_unchanged_since(base))
     }
@@ -163,16 +179,25 @@ fn exchange(
     if inventory.len() != open.len() {
         return Err(unexpected());
     }
+    for (volume, synced) in open.iter().zip(&inventory) {
+        if let Some(synced) = synced
+            && volume.is_older_than(synced)
+            && synced.round.to_string() != request.abandoned_round
+        {
+            return Err(io::Error::other(Outdated(synced.round)));
+        }
+    }
+    (request.on_compared)();
     let bases: Vec<_> = open.iter().zip(&inventory).map(|(volume, synced)| volume.base(synced.as_ref())).collect();
     open.iter().zip(&bases).try_for_each(|(volume, base)| volume.top.keep_only(*base))?;
     let changed: Vec<usize> = (0..open.len()).filter(|index| open[*index].has_changed_since(bases[*index])).collect();
-    let mut rounds = inventory.iter().flatten().map(|synced| synced.round);
-    if let Some(round) = rounds.next().filter(|first| changed.is_empty() && rounds.all(|round| round == *first)) {
-        return link.send(&Frame::Unchanged).map(|()| round);
-    }
     let mut transfer = || {
         let taken = take_snapshots(open, &bases, changed.clone(), request)?;
         taken.iter().try_for_each(|index| stream(namespace, &open[*index], *index, bases[*index], request.id, link))?;
+        // Before the commit, so that no standby has a round that its primary's lineage lacks.
+        for index in &taken {
+            open[*index].top.record_lineage(&open[*index].next_lineage(request.id, bases[*index]))?;
+        }
         Ok(taken)
     };
     let taken = transfer().inspect_err(|_: &io::Error| {
@@ -234,7 +259,13 @@ fn stream(
     link: &mut Link<impl Read + Write>,
 ) -> io::Result<()> {
     let source = file_system_id(&volume.top.image)?;
-    link.send(&Frame::Begin { index, round, source, is_full: base.is_none() })?;
+    link.send(&Frame::Begin {
+        index,
+        round,
+        source,
+        is_full: base.is_none(),
+        lineage: volume.next_lineage(round, base),
+    })?;
     let parent = base.map(|base| volume.top.snapshot_path(base));
     let snapshot = volume.top.snapshot_path(round);
     let mut arguments: Vec<&Path> = vec!["--quiet".as_ref(), "send".as_ref()];

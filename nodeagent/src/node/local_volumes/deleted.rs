@@ -10,17 +10,18 @@ use crate::weak_map::WeakMap;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kubus_api::kept_data::Kind;
+use kubus_api::standby::VolumeStandby;
 use kubus_proto::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
 use kubus_proto::sized_volumes::{Format, capacity_bytes, is_sized, is_thin};
-use kubus_volumes::Snapshots;
 use kubus_volumes::deleted::{DIRECTORY, PURGING, purge};
 use kubus_volumes::old_copies::{self, OldCopy};
+use kubus_volumes::{Snapshots, rename_durably};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::SystemTime;
 
 /// A disk is nearly full if less than a tenth of it is free, and also less than this many bytes or inodes.
@@ -32,6 +33,9 @@ const RECORD: &str = "volume.json";
 
 /// One removal at a time on each node.
 static SWEEPS: LazyLock<WeakMap<tokio::sync::Mutex<()>>> = LazyLock::new(WeakMap::default);
+
+/// Held while another task creates an entry, which must not be taken for a leftover.
+static CREATION: Mutex<()> = Mutex::new(());
 
 /// The uids whose purge `node` requests, as release 0.4.0 does. Later ones ask the host's supervisor, if it has one.
 pub fn purge_requests(node: &Node) -> Vec<&str> {
@@ -106,16 +110,11 @@ impl Deleted {
             format: Format::from_volume(volume).map(|format| format.name().to_owned()),
             bytes: is_sized(volume).then(|| capacity_bytes(volume)),
             thin: is_thin(volume),
+            data_time: None,
         };
         let entry = self.entry(volume.metadata.uid.as_deref().unwrap_or(&record.volume));
         let prepared = entry.clone();
-        let prepare = move || {
-            use io::Write;
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(&prepared)?;
-            let mut file = fs::File::create(prepared.join(RECORD))?;
-            file.write_all(&serde_json::to_vec(&record)?)?;
-            file.sync_all()
-        };
+        let prepare = move || write_record(&prepared, &record);
         let prepared: io::Result<()> = tokio::task::spawn_blocking(prepare).await.map_err(io::Error::other)?;
         let moved = match prepared {
             Ok(()) => helper::rename(runtime, &self.root, path, &entry.join(DATA)).await,
@@ -131,9 +130,34 @@ impl Deleted {
         }
     }
 
+    /// Moves the replica of a deleted claim here, as if this node had been its primary. It may be repeated.
+    pub fn keep_replica(&self, object: &VolumeStandby, replica: &Path) -> io::Result<()> {
+        let spec = &object.spec;
+        let record = Record {
+            volume: object.name().to_owned(),
+            path: self.root.join(&spec.directory),
+            namespace: spec.claim.namespace.clone(),
+            claim: spec.claim.name.clone(),
+            claim_uid: object.name().trim_start_matches("pvc-").to_owned(),
+            format: Some(Format::Btrfs.name().to_owned()),
+            bytes: Some(spec.bytes),
+            thin: true,
+            data_time: None,
+        };
+        let entry = self.entry(&format!("{}-{}", object.uid(), spec.epoch));
+        let _creation = CREATION.lock().unwrap_or_else(PoisonError::into_inner);
+        write_record(&entry, &record)?;
+        rename_durably(replica, &entry.join(DATA))
+    }
+
+    /// Where the directory of a deleted claim is.
+    pub fn data(&self, kept: &Kept) -> PathBuf {
+        self.entry(&kept.uid).join(DATA)
+    }
+
     /// Moves a kept directory back to its volume's path.
     pub async fn put_back(&self, runtime: &dyn Runtime, kept: &Kept) -> Result<(), Cause> {
-        helper::rename(runtime, &self.root, &self.entry(&kept.uid).join(DATA), &kept.record.path).await
+        helper::rename(runtime, &self.root, &self.data(kept), &kept.record.path).await
     }
 
     /// Gives a volume up. [`Self::sweep`] removes its files.
@@ -145,6 +169,7 @@ impl Deleted {
 
     /// Discards the entries without data, which an undo or an interrupted [`Self::keep`] leaves.
     pub fn discard_leftovers(&self) {
+        let Ok(_creation) = CREATION.try_lock() else { return };
         let is_empty = |name: &String| {
             self.entry(name).join(DATA).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
                 && Snapshots::new(&self.root).deleted_source(name).is_none()
@@ -185,8 +210,16 @@ impl Deleted {
     }
 }
 
+fn write_record(entry: &Path, record: &Record) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(entry)?;
+    let mut file = fs::File::create(entry.join(RECORD))?;
+    file.write_all(&serde_json::to_vec(record)?)?;
+    file.sync_all()
+}
+
 fn from_copy(copy: &OldCopy) -> Kept {
     let since = Timestamp::from_millisecond(copy.time_ms).unwrap_or_default();
-    let record = Record { bytes: copy.image_bytes(), ..Record::from_directory(&copy.name) };
+    let data_time = copy.moved_ms.and_then(|time| Timestamp::from_millisecond(time).ok());
+    let record = Record { bytes: copy.image_bytes(), data_time, ..Record::from_directory(&copy.name) };
     Kept { uid: copy.id(), kind: Kind::OldCopy, since, expires: copy.expires, record }
 }

@@ -31,6 +31,9 @@ pub struct Record {
     pub format: Option<String>,
     pub bytes: Option<u64>,
     pub thin: bool,
+    /// For an old copy, the time of its data if that is known.
+    #[serde(skip)]
+    pub data_time: Option<Timestamp>,
 }
 
 impl Record {
@@ -110,10 +113,15 @@ pub fn listing(kept: &[Kept], retention: Duration) -> Option<String> {
 }
 
 fn entry(kept: &Kept, retention: Duration) -> Value {
-    let Record { volume, namespace, claim, claim_uid, path, format, bytes, thin } = &kept.record;
+    let Record { volume, namespace, claim, claim_uid, path, format, bytes, thin, data_time } = &kept.record;
     let until = kept.expires.then(|| format!("{:.0}", kept.expiry(retention)));
     if kept.kind != Kind::DeletedClaim {
-        return json!({"kind": kept.kind, "namespace": namespace, "claim": claim, "until": until});
+        let mut entry = json!({"kind": kept.kind, "namespace": namespace, "claim": claim, "until": until});
+        if let Some(time) = data_time {
+            entry["directory"] = json!(path);
+            entry["dataTime"] = json!(time);
+        }
+        return entry;
     }
     let mut entry =
         json!({"volume": volume, "namespace": namespace, "claim": claim, "claimUid": claim_uid, "until": until});

@@ -5,8 +5,11 @@ use super::{VolumeError, claim};
 use crate::node::local_volumes::annotation;
 use crate::pod::context::Context;
 use crate::pod::state::uid;
+use crate::standby::Hold;
 use k8s_openapi::api::core::v1::{Container, PersistentVolume, Pod};
+use kubus_api::outage::{adopt_command, outdated_predicate};
 use kubus_proto::local_data::{MOVING_TO, move_target, reaches};
+use kubus_proto::marker::{NEXT_STEP, claim_data};
 use kubus_proto::storage::directory_of;
 use kubus_volumes::Users;
 use std::path::Path;
@@ -34,6 +37,18 @@ pub fn check_mode(containers: &[&Container], in_pod: &str, volume: &PersistentVo
     Err(VolumeError::Claim { volume: in_pod.to_owned(), reason: format!("volume {in_pod} has volumeMode {conflict}") })
 }
 
+fn held(hold: Hold, node: &str) -> Cause {
+    match hold {
+        Hold::TakenOver(successor) => Cause::Moving(successor),
+        Hold::Outdated { claim, standby, time } => Cause::Lost(format!(
+            "{}{}{NEXT_STEP}{}",
+            claim_data(&claim.namespace, &claim.name),
+            outdated_predicate(node, &standby, time),
+            adopt_command(&claim, node, &standby)
+        )),
+    }
+}
+
 /// Gives the volume to the pod, until its containers have exited for good. It may be repeated.
 pub async fn grant(context: &Context, pod: &Pod, volume: &PersistentVolume) -> Result<(), Refusal> {
     let name = volume.metadata.name.as_deref().unwrap_or_default();
@@ -51,7 +66,8 @@ pub async fn grant(context: &Context, pod: &Pod, volume: &PersistentVolume) -> R
     let is_exclusive = spec.access_modes.iter().flatten().any(|mode| mode == "ReadWriteOncePod");
     let directory = directory_of(volume).map(Path::new);
     let enter = || Users::new(&context.node.data_dir).enter(uid(pod), name, directory, is_exclusive);
-    match context.standbys.unless_taken_over(name, enter).map_err(|node| Cause::Moving(node).of(name))? {
+    let entered = context.standbys.unless_held(name, enter).await;
+    match entered.map_err(|hold| held(hold, &context.node.name).of(name))? {
         Ok(true) => Ok(()),
         Ok(false) => Err(Cause::Exclusive.of(name).into()),
         Err(error) => Err(Cause::Io(error).of(name).into()),

@@ -3,6 +3,7 @@
 use super::host::Host;
 use super::network::{Message, Peer, Stream, View};
 use super::world::{VOLUMES, host_number, node_name, wall_time};
+use kubus_api::lineage::Lineage;
 use kubus_api::standby::{LAG_LIMIT, Round};
 use kubus_failover::{Duty, LEASE, Lease, Local, Party, Progress, RENEWAL_INTERVAL};
 use rand::RngExt;
@@ -40,6 +41,9 @@ struct Tracked {
     duty: Option<(Duty, Duration)>,
     has_compared: bool,
     last_round: Option<(u64, Round)>,
+    lineage: Option<(u64, Lineage)>,
+    /// The volume's image when that was read.
+    image: Option<String>,
 }
 
 struct Request {
@@ -83,6 +87,8 @@ impl Agent {
             duty: None,
             has_compared: false,
             last_round: None,
+            lineage: None,
+            image: None,
         };
         Self {
             id,
@@ -112,9 +118,10 @@ impl Agent {
         let streams =
             [self.sending.as_ref().map(|sending| &sending.stream), self.reception.as_ref().map(|r| &r.stream)];
         let is_streamed = streams.iter().flatten().flat_map(|stream| &stream.snapshots).any(|(of, _)| *of == volume);
+        let fenced_for = host.clock - tracked.party.served_until(host.clock);
         let progress = disk.volume.as_ref().filter(|_| tracked.has_compared).map(|directory| {
             let since = match directory.base {
-                Some(_) => directory.unsent_since.filter(|since| context.now >= *since + LAG_LIMIT),
+                Some(_) => directory.unsent_since.filter(|since| context.now >= *since + fenced_for + LAG_LIMIT),
                 None => Some(Duration::ZERO),
             };
             Progress {
@@ -128,12 +135,18 @@ impl Agent {
             is_used: host.pod.is_some(),
             has_replica: disk.has_replica,
             round: disk.round.as_ref().map(|(round, _)| round.clone()),
+            replica_lineage: disk.replica_lineage.clone(),
+            lineage: tracked.lineage.clone(),
             is_busy: tracked.duty.is_some() || is_streamed,
             is_gate_loaded: host.gates[volume].is_some(),
             progress,
             last_round: tracked.last_round.clone(),
-            is_primary_down: self.view.as_ref().is_some_and(|view| view.down_nodes.contains(primary)),
+            is_primary_down: self.is_down(primary),
         }
+    }
+
+    fn is_down(&self, node: &String) -> bool {
+        self.view.as_ref().is_some_and(|view| view.down_nodes.contains(node))
     }
 
     pub fn receive(&mut self, from: Peer, message: Message, context: &mut Context<'_>) {
@@ -149,14 +162,25 @@ impl Agent {
                 let local = self.local(volume, context);
                 self.volumes[volume].party.observe(object.map(|object| *object), request.renewal, &local, clock);
             }
-            (Peer::Host(sender), Message::Renew { volume, is_behind, agent, requested_at }) => {
-                if self.volumes[volume].party.renew(&node_name(sender), is_behind, clock) {
+            (Peer::Host(sender), Message::Renew { volume, renewal, agent, requested_at }) => {
+                if self.volumes[volume].party.renew(&node_name(sender), renewal, clock) {
                     context.outbox.push((from, Message::Renewed { volume, agent, requested_at }));
                 }
             }
             (Peer::Host(sender), Message::Renewed { volume, agent, requested_at }) if agent == self.id => {
                 self.volumes[volume].party.renewed(&node_name(sender), requested_at);
             }
+            (Peer::Host(sender), Message::Offer(stream))
+                if self.reception.is_none() && self.accepts(sender, &stream) =>
+            {
+                let synced = |(volume, _): &(usize, _)| {
+                    let disk = &context.host.disks[*volume];
+                    disk.round.as_ref().map(|(round, _)| (round.clone(), disk.replica_lineage.clone()))
+                };
+                let inventory = stream.snapshots.iter().map(synced).collect();
+                context.outbox.push((from, Message::Inventory(stream.round, inventory)));
+            }
+            (_, Message::Inventory(round, inventory)) => self.compare(from, &round, &inventory, context),
             (Peer::Host(sender), Message::Round(stream)) => self.begin_reception(sender, stream, context),
             (_, Message::Committed(round)) => self.finish_round(&round, context),
             _ => {}
@@ -199,11 +223,27 @@ impl Agent {
     /// Begins or ends a duty other than a round.
     fn work(&mut self, volume: usize, context: &mut Context<'_>) {
         let clock = context.host.clock;
+        let disk = &mut context.host.disks[volume];
+        if self.view.as_ref().is_some_and(|view| view.are_claims_deleted) && context.host.pod.is_none() {
+            disk.deleted = disk.volume.take().or(disk.deleted.take());
+        }
+        let image = disk.volume.as_ref().map(|directory| directory.image.clone());
+        let tracked = &mut self.volumes[volume];
+        if tracked.image != image && !(image.is_none() && tracked.party.record().spec.is_claim_deleted) {
+            tracked.lineage = None;
+        }
         let local = self.local(volume, context);
         let tracked = &mut self.volumes[volume];
         if let Some((duty, _)) = tracked.duty.take_if(|(_, end)| clock >= *end) {
             tracing::info!(host = context.number, volume, ?duty);
-            context.host.disks[volume].execute(duty);
+            let disk = &mut context.host.disks[volume];
+            disk.execute(duty);
+            if let Duty::ReadLineage { epoch } = duty {
+                let directory = disk.volume.as_ref().or(disk.deleted.as_ref());
+                tracked.lineage = Some((epoch, directory.map(|own| own.lineage.clone()).unwrap_or_default()));
+                tracked.image = image;
+                return;
+            }
             tracked.has_compared = false;
             if duty == Duty::DropSnapshots {
                 tracked.party.snapshots_dropped();
@@ -221,8 +261,8 @@ impl Agent {
         if party.needs_renewals() && renewed_at.is_none_or(|time| clock >= time + RENEWAL_INTERVAL) {
             *renewed_at = Some(clock);
             *needs_read |= party.needs_read(clock);
-            let is_behind = party.is_behind(&local);
-            let renew = Message::Renew { volume, is_behind, agent: self.id, requested_at: clock };
+            let renewal = party.renewal(&local, clock);
+            let renew = Message::Renew { volume, renewal, agent: self.id, requested_at: clock };
             context.outbox.extend(party.record().spec.standby.parse().map(|standby| (Peer::Host(standby), renew)));
         }
         *needs_read |= request.take_if(|request| clock >= request.sent + REQUEST_TIMEOUT).is_some();
@@ -253,7 +293,11 @@ impl Agent {
         for volume in 0..VOLUMES {
             let local = self.local(volume, context);
             let tracked = &mut self.volumes[volume];
-            let Some(Duty::Send { is_last }) = tracked.party.duty(&local).filter(|_| !local.is_busy) else { continue };
+            let duty = tracked.party.duty(&local);
+            if duty.is_some_and(Duty::precedes_rounds) || tracked.duty.is_some() {
+                return;
+            }
+            let Some(Duty::Send { is_last }) = duty.filter(|_| !local.is_busy) else { continue };
             tracked.has_compared = true;
             let spec = &tracked.party.record().spec;
             if *standby.get_or_insert_with(|| spec.standby.clone()) == spec.standby {
@@ -265,10 +309,49 @@ impl Agent {
         if self.sending.is_none() {
             let id = format!("{}-{}", context.number, context.now.as_millis());
             let round = Round { id, time: wall_time(context.now, context.host.wall_offset_seconds) };
-            let stream = Stream { round, snapshots };
-            context.outbox.push((Peer::Host(host_number(&standby)), Message::Round(stream.clone())));
+            let stream = Stream { round, snapshots, lineages: Vec::new() };
+            context.outbox.push((Peer::Host(host_number(&standby)), Message::Offer(stream.clone())));
             self.sending = Some(Sending { stream, began: clock, true_time: context.now, last_of });
         }
+    }
+
+    /// What `send` in `kubus-volumes` does with the standby's inventory.
+    fn compare(
+        &mut self,
+        standby: Peer,
+        round: &Round,
+        inventory: &[Option<(Round, Lineage)>],
+        context: &mut Context<'_>,
+    ) {
+        let Some(sending) = self.sending.as_mut().filter(|sending| sending.stream.round == *round) else { return };
+        let volumes = Vec::from_iter(sending.stream.snapshots.iter().map(|(volume, _)| *volume));
+        let newer = volumes.iter().zip(inventory).find_map(|(volume, synced)| {
+            let (round, lineage) = synced.as_ref()?;
+            let own = context.host.disks[*volume].volume.as_ref()?;
+            let is_abandoned = round.id == self.volumes[*volume].party.record().spec.abandoned_round;
+            (!own.has_snapshot(round) && own.lineage.is_older_than(lineage) && !is_abandoned).then(|| round.clone())
+        });
+        for volume in &volumes {
+            self.volumes[*volume].party.compared(newer.clone());
+        }
+        if newer.is_some() {
+            self.sending = None;
+            self.next_round = context.host.clock + ROUND_INTERVAL;
+            return;
+        }
+        for (volume, synced) in volumes.iter().zip(inventory) {
+            let Some(own) = &mut context.host.disks[*volume].volume else { return };
+            own.base = synced.as_ref().map(|(round, _)| round.clone()).filter(|round| own.has_snapshot(round));
+            own.pending = Some(round.clone());
+            own.lineage = own.lineage.clone().next(round.id.clone(), own.base.is_none());
+            sending.stream.lineages.push((own.lineage.clone(), own.base.is_none()));
+        }
+        context.outbox.push((standby, Message::Round(sending.stream.clone())));
+    }
+
+    /// A restore has replaced the volumes, which ends their round.
+    pub fn abort_round(&mut self) {
+        self.sending = None;
     }
 
     fn finish_round(&mut self, round: &Round, context: &mut Context<'_>) {
@@ -291,7 +374,13 @@ impl Agent {
 
     fn begin_reception(&mut self, sender: usize, stream: Stream, context: &mut Context<'_>) {
         if self.reception.is_none() && self.accepts(sender, &stream) {
-            stream.snapshots.iter().for_each(|(volume, _)| context.host.disks[*volume].has_replica = true);
+            for ((volume, _), (lineage, is_full)) in stream.snapshots.iter().zip(&stream.lineages) {
+                let disk = &mut context.host.disks[*volume];
+                if *is_full && !lineage.contains(&disk.replica_lineage) {
+                    disk.execute(Duty::SetReplicaAside);
+                }
+                disk.has_replica = true;
+            }
             let end = context.host.clock + context.random.random_range(Duration::ZERO..LONGEST_WORK);
             self.reception = Some(Reception { sender, stream, end });
         }
@@ -306,7 +395,8 @@ impl Agent {
         if !self.accepts(sender, &stream) && context.random.random() {
             return;
         }
-        for (volume, data) in stream.snapshots {
+        for ((volume, data), (lineage, _)) in stream.snapshots.into_iter().zip(stream.lineages) {
+            context.host.disks[volume].replica_lineage = lineage;
             context.host.disks[volume].round = Some((stream.round.clone(), data));
         }
         context.outbox.push((Peer::Host(sender), Message::Committed(stream.round)));
@@ -320,7 +410,10 @@ impl Agent {
             return;
         }
         let can_mount = |volume: usize| {
-            context.host.disks[volume].volume.is_some() && self.volumes[volume].party.successor().is_none()
+            let party = &self.volumes[volume].party;
+            let is_held = party.successor().is_some() || party.record().newer_round.is_some();
+            let must_wait = party.awaits_comparison(self.is_down(&party.record().spec.standby), context.host.clock);
+            context.host.disks[volume].volume.is_some() && !is_held && !must_wait
         };
         let can_start = context.host.pod.is_none() && (0..VOLUMES).all(can_mount);
         context.host.pod = if can_start { wanted } else { None };

@@ -39,6 +39,9 @@ pub struct Objects {
     pub pod: Option<Pod>,
     /// The claims' annotation.
     pub failover: Failover,
+    /// Whether a user has scaled the workload to zero.
+    pub are_pods_stopped: bool,
+    pub are_claims_deleted: bool,
 }
 
 /// A step of the controller, with the versions from which it was planned.
@@ -64,12 +67,12 @@ pub fn version(object: &Option<VolumeStandby>) -> Option<String> {
 }
 
 impl Api {
-    fn next_revision(&mut self) -> u64 {
+    pub fn next_revision(&mut self) -> u64 {
         self.revision += 1;
         self.revision
     }
 
-    fn change(&mut self, volume: usize, change: impl FnOnce(&mut VolumeStandby)) {
+    pub fn change(&mut self, volume: usize, change: impl FnOnce(&mut VolumeStandby)) {
         let revision = self.next_revision();
         let object = self.objects.standbys[volume].get_or_insert_default();
         change(object);
@@ -109,6 +112,7 @@ impl Api {
             pod: objects.pod,
             down_nodes: (0..HOSTS).filter(|host| objects.nodes[*host].down_since.is_some()).map(node_name).collect(),
             fenced_addresses: formers.flat_map(|former| former.pod_addresses.clone()).collect(),
+            are_claims_deleted: objects.are_claims_deleted,
         }
     }
 
@@ -120,7 +124,8 @@ impl Api {
         let nodes = self.objects.nodes;
         self.objects.pod.take_if(|pod| nodes[pod.host].is_out_of_service && nodes[pod.host].down_since.is_some());
         let host = self.objects.volumes[0].host;
-        let fits = self.objects.volumes.iter().all(|volume| volume.host == host && !volume.is_held);
+        let fits = self.objects.volumes.iter().all(|volume| volume.host == host && !volume.is_held)
+            && !self.objects.are_pods_stopped;
         if self.objects.pod.is_none() && fits && nodes[host].down_since.is_none() && !nodes[host].is_out_of_service {
             self.objects.pod = Some(Pod { uid: self.next_revision(), host, is_deleted: false });
         }

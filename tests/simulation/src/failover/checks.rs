@@ -15,6 +15,10 @@ pub struct Checks {
     pub acknowledged: Data,
     /// Whether a tick without service is a violation.
     pub expects_service: bool,
+    /// Whether a tick with service is one.
+    pub forbids_service: bool,
+    /// For each volume, the writes that some copy had in the last tick.
+    existing: [Data; VOLUMES],
     /// The newest pod that has served.
     newest_pod: u64,
 }
@@ -34,6 +38,7 @@ impl Checks {
         self.require(data.iter().all(|own| own.is_some() && *own == data[0]), now, || {
             format!("the volumes of the pod {pod} are not from one point in time: {data:?}")
         });
+        self.require(!self.forbids_service, now, || format!("the pod {pod} serves older data than the standby has"));
         self.acknowledged.write(pod);
         self.newest_pod = self.newest_pod.max(pod);
         let newest = self.newest_pod;
@@ -69,6 +74,27 @@ impl Checks {
         self.require(lost <= limit, now, || format!("{lost:?} of writes are lost by {promotion:?}"));
         let is_announced = promotion.cause == Cause::Switchover || *round == promotion.round;
         self.require(is_announced, now, || format!("the standby has {round:?}, unlike {promotion:?}"));
+    }
+
+    /// Whatever a copy had in the last tick, one must still have.
+    pub fn conserve(&mut self, hosts: &[Host], now: Duration) {
+        for volume in 0..VOLUMES {
+            let mut found = Data::default();
+            hosts.iter().for_each(|host| found.merge(&host.disks[volume].all_data()));
+            let lost = found.lacks(&self.existing[volume]);
+            self.require(lost == 0, now, || format!("the last copy of {lost} writes to volume {volume} was deleted"));
+            self.existing[volume] = found;
+        }
+    }
+
+    /// A disk has lost writes, or a user has given them up for older data. Copies that expire may now have the rest.
+    pub fn forget_acknowledged(&mut self) {
+        self.acknowledged = Data::default();
+    }
+
+    /// A disk has lost writes. The next tick counts what is left.
+    pub fn forget_existing(&mut self) {
+        self.existing = Default::default();
     }
 
     /// Each acknowledged write must be in the serving copy, or in one that was kept aside.

@@ -3,7 +3,7 @@
 use super::api::{Objects, Write, version};
 use super::world::{HOSTS, VOLUMES, host_number, node_name};
 use jiff::Timestamp;
-use kubus_failover::{Group, Member, NodeState, Volume, plan};
+use kubus_failover::{Group, Member, NodeState, Step, Volume, plan, retire};
 use rand::RngExt;
 use rand::rngs::StdRng;
 
@@ -39,6 +39,7 @@ impl Controller {
         }
         if is_due() {
             self.cache.failover = stored.failover;
+            self.cache.are_claims_deleted = stored.are_claims_deleted;
         }
     }
 
@@ -70,7 +71,17 @@ impl Controller {
                 pod: cache.pod.map(|pod| pod.uid),
             })
         };
-        plan(&group, wall_time).into_iter().enumerate().filter_map(write).collect()
+        let steps = match cache.are_claims_deleted {
+            true => (0..VOLUMES).map(|volume| self.retirement(volume)).collect(),
+            false => plan(&group, wall_time),
+        };
+        steps.into_iter().enumerate().filter_map(write).collect()
+    }
+
+    fn retirement(&self, volume: usize) -> Option<Step> {
+        let spec = &self.cache.standbys[volume].as_ref()?.spec;
+        let is_due = !spec.is_claim_deleted && self.cache.nodes[host_number(&spec.primary)].down_since.is_none();
+        is_due.then(|| Step::Write(Box::new(retire(spec))))
     }
 
     fn member(&self, volume: usize) -> Member {

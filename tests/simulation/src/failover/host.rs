@@ -1,6 +1,7 @@
 //! What a host has apart from its agent: a disk, clocks, the kernel's gate and the pod's processes.
 
 use super::world::VOLUMES;
+use kubus_api::lineage::Lineage;
 use kubus_api::standby::Round;
 use kubus_failover::{Duty, Record};
 use std::collections::BTreeMap;
@@ -34,8 +35,23 @@ pub struct Directory {
     pub data: Data,
     /// The last snapshot that a standby has acknowledged.
     pub base: Option<Round>,
+    /// The snapshot of the last round that was sent.
+    pub pending: Option<Round>,
+    pub lineage: Lineage,
+    /// It stands for the image's inode.
+    pub image: String,
     /// The true time of the first write after it.
     pub unsent_since: Option<Duration>,
+}
+
+impl Directory {
+    pub fn new(image: String, data: Data) -> Self {
+        Self { data, lineage: Lineage::default().branch(image.clone()), image, ..Self::default() }
+    }
+
+    pub fn has_snapshot(&self, round: &Round) -> bool {
+        [&self.base, &self.pending].iter().any(|own| own.as_ref() == Some(round))
+    }
 }
 
 /// What a host's disk has of one volume.
@@ -46,24 +62,61 @@ pub struct Disk {
     pub has_replica: bool,
     /// The replica's synced round.
     pub round: Option<(Round, Data)>,
-    /// All that only a user removes. Copies that expire do not count.
+    pub replica_lineage: Lineage,
+    /// All that only a user removes.
     pub kept: Data,
+    /// The old copies that expire.
+    pub expiring: Data,
+    /// What an undo of the claim's deletion would find.
+    pub deleted: Option<Directory>,
 }
 
 impl Disk {
+    /// The writes in any of its copies.
+    pub fn all_data(&self) -> Data {
+        let mut all = self.kept.clone();
+        all.merge(&self.expiring);
+        let directories = self.volume.iter().chain(&self.deleted).map(|directory| &directory.data);
+        for data in directories.chain(self.round.iter().map(|(_, data)| data)) {
+            all.merge(data);
+        }
+        all
+    }
+
+    /// Makes the replica a volume's directory.
+    fn take_replica(&mut self) -> Option<Directory> {
+        self.has_replica = false;
+        let lineage = std::mem::take(&mut self.replica_lineage);
+        let (round, data) = self.round.take()?;
+        let image = format!("from {}", round.id);
+        Some(Directory {
+            data,
+            base: Some(round),
+            lineage: lineage.branch(image.clone()),
+            image,
+            ..Directory::default()
+        })
+    }
+
     /// What `Replicas` in `kubus-volumes` does for a duty.
     pub fn execute(&mut self, duty: Duty) {
         match duty {
-            Duty::Send { .. } => {}
-            Duty::DropSnapshots => self.volume.iter_mut().for_each(|volume| volume.base = None),
+            Duty::Send { .. } | Duty::ReadLineage { .. } => {}
+            Duty::DropSnapshots => {
+                if let Some(volume) = &mut self.volume {
+                    volume.base = None;
+                    volume.pending = None;
+                }
+            }
             Duty::Promote => {
-                let Some((round, data)) = self.round.take() else { return };
+                let Some(directory) = self.take_replica() else { return };
                 self.execute(Duty::KeepAside);
-                self.volume = Some(Directory { data, base: Some(round), unsent_since: None });
-                self.has_replica = false;
+                self.volume = Some(directory);
             }
             Duty::Demote => match self.volume.clone() {
-                Some(Directory { data, base: Some(round), unsent_since: None }) => {
+                Some(Directory { data, base: Some(round), unsent_since: None, lineage, .. }) => {
+                    self.execute(Duty::SetReplicaAside);
+                    self.replica_lineage = lineage;
                     self.volume = None;
                     self.has_replica = true;
                     self.round = Some((round, data));
@@ -71,10 +124,12 @@ impl Disk {
                 _ => self.execute(Duty::KeepAside),
             },
             Duty::KeepAside => self.kept.merge(&self.volume.take().unwrap_or_default().data),
-            Duty::SetReplicaAside | Duty::DiscardReplica => {
-                self.has_replica = false;
-                self.round = None;
+            Duty::SetReplicaAside => {
+                let directory = self.take_replica().unwrap_or_default();
+                self.expiring.merge(&directory.data);
             }
+            Duty::KeepReplicaAsDeleted => self.deleted = self.take_replica(),
+            Duty::DiscardReplica => _ = self.take_replica(),
         }
     }
 }

@@ -7,6 +7,7 @@ mod agent;
 mod api;
 mod checks;
 mod controller;
+mod disks;
 mod faults;
 mod host;
 mod network;
@@ -15,6 +16,7 @@ mod world;
 use crate::{Report, explore};
 use faults::Fault;
 use kubus_api::standby::{Failover, LAG_LIMIT};
+use network::Peer;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 use std::time::Duration;
@@ -79,6 +81,7 @@ fn run_with_harmless_faults(seed: u64) -> Report {
         world.settle();
         world.run(REST);
     }
+    world.require_no_old_copies();
     world.finish()
 }
 
@@ -110,6 +113,21 @@ fn failed_primary_is_replaced_within_a_minute() {
         assert!(world.serving_host().is_some_and(|host| host != old), "{:?}", fault(old));
         assert_eq!(world.finish().violations, Vec::<String>::new());
     }
+}
+
+#[test]
+fn primary_that_is_heard_but_hears_nobody_is_replaced_within_a_minute() {
+    let mut world = World::new(1, Failover::Automatic);
+    world.settle();
+    world.run(REST);
+    let old = world.primary();
+    for peer in [Peer::Api, Peer::Host(world.standby())] {
+        world.inject(Fault::Cut(peer, Peer::Host(old)), LONGEST_FAULT);
+    }
+    world.inject(Fault::NotReady(old), LONGEST_FAULT);
+    world.run(Duration::from_secs(60));
+    assert!(world.serving_host().is_some_and(|host| host != old));
+    assert_eq!(world.finish().violations, Vec::<String>::new());
 }
 
 #[test]

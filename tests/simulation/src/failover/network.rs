@@ -2,7 +2,9 @@
 
 use super::api::{Pod, Write};
 use super::host::Data;
+use kubus_api::lineage::Lineage;
 use kubus_api::standby::{Round, VolumeStandby, VolumeStandbyStatus};
+use kubus_failover::Renewal;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use std::time::Duration;
@@ -28,6 +30,7 @@ pub struct View {
     pub pod: Option<Pod>,
     pub down_nodes: Vec<String>,
     pub fenced_addresses: Vec<String>,
+    pub are_claims_deleted: bool,
 }
 
 /// A round of some volumes.
@@ -35,6 +38,8 @@ pub struct View {
 pub struct Stream {
     pub round: Round,
     pub snapshots: Vec<(usize, Data)>,
+    /// For each snapshot: its lineage, and whether it is a full copy. It is empty until the standby's inventory has arrived.
+    pub lineages: Vec<(Lineage, bool)>,
 }
 
 #[derive(Clone, Debug)]
@@ -58,7 +63,7 @@ pub enum Message {
     /// `agent` tells the sender from its successors.
     Renew {
         volume: usize,
-        is_behind: bool,
+        renewal: Renewal,
         agent: u64,
         requested_at: Duration,
     },
@@ -67,6 +72,9 @@ pub enum Message {
         agent: u64,
         requested_at: Duration,
     },
+    Offer(Stream),
+    /// For each snapshot of the offer, what the replica has.
+    Inventory(Round, Vec<Option<(Round, Lineage)>>),
     Round(Stream),
     Committed(Round),
     Write(Write),

@@ -89,7 +89,7 @@ fn old_copies_have_every_row(site: &Site, host: &Host, load: &Load) -> anyhow::R
         let ending = format!("_{}", directory_name(site, claim)?);
         let copies = std::fs::read_dir(testbed::local_volumes(host).join(".replaced"))?.flatten();
         // A copy that expires is not kept.
-        let is_kept = |name: &str| name.strip_suffix(&ending).is_some_and(|time| time.parse::<u64>().is_ok());
+        let is_kept = |name: &str| name.strip_suffix(&ending).is_some_and(|times| !times.ends_with(".expires"));
         let kept: Vec<PathBuf> =
             copies.filter(|copy| is_kept(&copy.file_name().to_string_lossy())).map(|copy| copy.path()).collect();
         ensure!(kept.len() == 1, "the kept copies of {claim} are {kept:?}");

@@ -110,7 +110,7 @@ fn lag(view: &View, standby: &VolumeStandby) -> Option<Finding> {
 fn obstacle(view: &View, claim: Claim, standby: &VolumeStandby) -> Option<Finding> {
     let obstacle = standby.spec.obstacle?;
     let summary = match obstacle {
-        Obstacle::NotFenced | Obstacle::TooOld | Obstacle::StandbyUnavailable => return None,
+        Obstacle::NotFenced | Obstacle::TooOld | Obstacle::StandbyUnavailable | Obstacle::NewerCopy => return None,
         Obstacle::NoSuitableNode if is_any_rebooting(view) => return None,
         Obstacle::NoSuitableNode | Obstacle::VolumeWithoutStandby if !asks_for_automatic_failover(view, claim) => {
             let summary = phrase!("has no standby: {}", obstacle.explanation());
@@ -146,7 +146,9 @@ pub fn suspects<'a>(view: &View<'a>) -> Vec<Claim<'a>> {
     let standbys = view.list(STANDBY, "", Filter::All).unwrap_or_default();
     let standbys = standbys.into_iter().filter_map(|standby| standby.decoded::<VolumeStandby>());
     let is_suspect = |standby: &&VolumeStandby| {
-        standby.spec.obstacle.is_some() || standby.status.primary.as_ref().is_some_and(|own| own.behind_since.is_some())
+        standby.spec.obstacle.is_some()
+            || standby.newer_round().is_some()
+            || standby.status.primary.as_ref().is_some_and(|own| own.behind_since.is_some())
     };
     let claims = standbys.filter(is_suspect).map(|standby| &standby.spec.claim);
     claims.filter_map(|claim| view.get_of(&claim.namespace, &claim.name).found()).collect()

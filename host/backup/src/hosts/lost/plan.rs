@@ -33,10 +33,14 @@ pub fn claims(
     let lost: Vec<(&LocalVolume, Offers)> = volumes(survey, nodes).map(|volume| (volume, offers(volume))).collect();
     let newest = |offers: &Offers| offers.all.iter().filter_map(|offer| offer.source.time).max();
     // The standbys of a group are promoted together, from one point in time.
-    let preferred = lost.iter().filter_map(|(volume, offers)| {
-        Promotable::find(survey, volume).filter(|standby| standby.is_as_new_as(newest(offers)))
-    });
-    let promoted: Vec<&str> = preferred.map(|standby| standby.object.spec.group.as_str()).collect();
+    let mut standbys: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for (volume, offers) in &lost {
+        if let Some(standby) = Promotable::find(survey, volume) {
+            standbys.entry(&standby.object.spec.group).or_default().push((standby, newest(offers)));
+        }
+    }
+    standbys.retain(|_, group| Promotable::are_newest(group));
+    let promoted: Vec<&str> = standbys.into_keys().collect();
     let mut planned: BTreeMap<&str, Planned> =
         lost.iter().map(|(volume, offers)| (volume.name(), choose_source(survey, volume, offers, &promoted))).collect();
 
@@ -90,6 +94,11 @@ pub fn claims(
 fn choose_source(survey: &Survey, volume: &LocalVolume, offers: &Offers, promoted_groups: &[&str]) -> Planned {
     let mut claim = LostClaim { claim: volume.claim(), volume: volume.name().to_owned(), ..LostClaim::default() };
     let mut notes = Vec::new();
+    for (node, listing) in &survey.listings {
+        if listing.old_copies.iter().any(|copy| copy.name == volume.directory() && copy.moved_ms.is_none()) {
+            notes.push(format!("Not used: an old copy of unknown age on {node}; see: kubus volume deleted -A"));
+        }
+    }
     let mut others = offers.all.clone();
     // Some backups know their time only in seconds. Among equals, the backup is the last.
     others.sort_by_key(|offer| offer.source.time.map(|time| time.as_second()));
@@ -189,6 +198,7 @@ mod tests {
             ("node:b claim:x:a claim:y:a backup:y:5", "x waits; y Backup to b"),
             ("node:b:cordoned claim:x:a backup:x:5", "x waits"),
             ("node:b node:c claim:x:a standby:x:a:b backup:x:50", "x Standbyb to b"),
+            ("node:b claim:x:a standby:x:a:b backup:x:5000", "x Backup to b"),
             ("node:b node:c claim:x:a standby:x:a:b:behind backup:x:5", "x Standbyb to b"),
             ("node:b claim:x:a standby:x:a:b:behind backup:x:50", "x Backup to b"),
             ("node:b claim:x:a standby:x:a:b:copying backup:x:5", "x Backup to b"),

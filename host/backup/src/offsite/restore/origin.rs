@@ -33,7 +33,7 @@ impl<'a> Origin<'a> {
         }
     }
 
-    /// The time that its data is from. Only the copy that a move has left has one.
+    /// The time that its data is from. An old copy may lack one.
     pub fn time(&self, volume: &LocalVolume) -> Option<Timestamp> {
         match self {
             Self::Backup { from, .. } => Some(from.time_of(volume)),
@@ -138,7 +138,7 @@ pub fn for_request<'a>(
     let standby = Promotable::find(survey, volume).filter(|_| takes_own_data && !has_data(survey, volume));
     let time = sources.as_ref().ok().and_then(|sources| sources.chosen.time(volume));
     if let Some(standby) = standby
-        && standby.is_as_new_as(time)
+        && Promotable::are_newest(&[(standby, time)])
         && !matches!(copies, Copies::Ignored)
     {
         let promotion = match survey.presence(volume) {

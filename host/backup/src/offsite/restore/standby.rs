@@ -2,7 +2,7 @@
 
 use crate::offsite::survey::{LocalVolume, Survey};
 use jiff::Timestamp;
-use kubus_api::standby::{Cause, Protection, VolumeStandby};
+use kubus_api::standby::{Cause, Protection, VolumeStandby, are_standbys_newest};
 use kubus_client::{Patch, Unless};
 use kubus_host::Admin;
 use kubus_proto::Reason;
@@ -14,7 +14,6 @@ pub struct Promotable<'a> {
     pub node: &'a str,
     /// The time of its data, once the standby has reported it.
     pub time: Option<Timestamp>,
-    is_behind: bool,
 }
 
 impl<'a> Promotable<'a> {
@@ -24,22 +23,18 @@ impl<'a> Promotable<'a> {
         if spec.primary != volume.node {
             // The PersistentVolume has yet to follow.
             let promotion = spec.promotion.as_ref().filter(|last| last.from == volume.node && !last.is_complete)?;
-            return Some(Self { object, node: &spec.primary, time: Some(promotion.round.time), is_behind: false });
+            return Some(Self { object, node: &spec.primary, time: Some(promotion.round.time) });
         }
-        let behind_since = match object.protection() {
-            Protection::NoStandby | Protection::Copying => return None,
-            Protection::Current => None,
-            Protection::Behind(since) => Some(since),
-        };
-        let report = object.status.standby.as_ref()?;
-        let time = report.round.as_ref().map(|round| round.time).max(behind_since);
-        let is_behind = behind_since.is_some() || report.is_behind;
-        survey.nodes.get(&spec.standby)?.is_ready.then_some(Self { object, node: &spec.standby, time, is_behind })
+        let has_copy = matches!(object.protection(), Protection::Current | Protection::Behind(_));
+        let is_ready = survey.nodes.get(&spec.standby)?.is_ready;
+        (has_copy && is_ready).then(|| Self { object, node: &spec.standby, time: object.standby_time() })
     }
 
-    /// A standby that has kept up is, however old its last round: an idle claim gets no rounds.
-    pub fn is_as_new_as(&self, other: Option<Timestamp>) -> bool {
-        !self.is_behind || self.time >= other
+    /// Whether the standbys of one group are its best source. Each comes with the time of its volume's newest other copy.
+    pub fn are_newest(group: &[(Self, Option<Timestamp>)]) -> bool {
+        // After the first promotion, the others must follow.
+        group.iter().any(|(standby, _)| standby.object.spec.primary == standby.node)
+            || are_standbys_newest(group.iter().map(|(standby, other)| (standby.object, *other)))
     }
 
     /// Whether its promotion has been requested, or has happened.

@@ -52,7 +52,7 @@ struct Kept {
 async fn kept(selection: &Selection<'_>, context: &Context) -> Result<Vec<Kept>> {
     let mut all = Vec::new();
     for node in list::<Node>("", context).await? {
-        for (uid, Entry { kind, namespace, claim, volume, until }) in kept_data::entries(&node.metadata) {
+        for (uid, Entry { kind, namespace, claim, volume, until, .. }) in kept_data::entries(&node.metadata) {
             let node = node.name().to_owned();
             let volume = if volume.is_empty() { uid.clone() } else { volume };
             let until = until.unwrap_or_else(|| "<purge>".to_owned());

@@ -6,6 +6,7 @@ use crate::offsite::restore::standby::Promotable;
 use crate::offsite::survey::{LocalVolume, NodeFacts, Survey};
 use jiff::Timestamp;
 use kubus_api::Phase;
+use kubus_api::standby::Obstacle;
 use kubus_api::volume_operation::VolumeOperation;
 use kubus_proto::local_data::MOVING_TO;
 use std::collections::BTreeSet;
@@ -45,7 +46,9 @@ pub fn actions<'a>(
             continue;
         }
         // The controller manager does the same for a node that is out of service, but not for a deleted one.
-        if let Some(standby) = Promotable::find(survey, volume) {
+        if let Some(standby) = Promotable::find(survey, volume)
+            && standby.object.spec.obstacle != Some(Obstacle::NewerCopy)
+        {
             if !standby.is_taking_over() {
                 actions.push((volume, Action::Promote));
             }

@@ -1,11 +1,13 @@
 //! All parts of the simulation, and one tick of them.
 
+mod losses;
+
 use super::agent::{Agent, Context};
 use super::api::{Api, Write};
 use super::checks::Checks;
 use super::controller::Controller;
 use super::faults::Fault;
-use super::host::{Directory, Host};
+use super::host::{Data, Directory, Host};
 use super::network::{Envelope, Message, Network, Peer};
 use crate::Report;
 use jiff::{SignedDuration, Timestamp};
@@ -62,6 +64,8 @@ pub struct World {
     faults: Vec<ActiveFault>,
     /// The host that the last promotion has chosen, if it was a switchover.
     switched_to: Option<usize>,
+    /// The host on which a user has restored the volumes.
+    restored_to: Option<usize>,
     /// The claims' setting outside of a [`Fault::Setting`].
     failover: Failover,
 }
@@ -72,7 +76,10 @@ impl World {
         let mut random = StdRng::seed_from_u64(seed);
         let host = |_| Host { clock_rate: 1.0 + random.random_range(-CLOCK_ERROR..CLOCK_ERROR), ..Host::default() };
         let mut hosts = Vec::from_iter((0..HOSTS).map(host));
-        hosts[0].disks.iter_mut().for_each(|disk| disk.volume = Some(Directory::default()));
+        hosts[0]
+            .disks
+            .iter_mut()
+            .for_each(|disk| disk.volume = Some(Directory::new("first".to_owned(), Data::default())));
         Self {
             random,
             checks: Checks::default(),
@@ -85,6 +92,7 @@ impl World {
             network: Network::default(),
             faults: Vec::new(),
             switched_to: None,
+            restored_to: None,
             failover,
         }
     }
@@ -171,6 +179,7 @@ impl World {
             self.deliver();
             self.run_control_plane();
             (0..HOSTS).for_each(|host| self.run_host(host));
+            self.checks.conserve(&self.hosts, self.now);
             let is_served = !self.checks.expects_service || self.serving_host().is_some();
             let faults = &self.faults;
             self.checks.require(is_served, self.now, || {
@@ -270,6 +279,7 @@ impl World {
         tracing::info!(volume = write.volume, step = ?write.step);
         if let Some((old, new)) = old.zip(self.api.objects.standbys[write.volume].as_ref())
             && new.spec.primary != old
+            && self.restored_to != Some(host_number(&new.spec.primary))
         {
             self.checks.promote(&self.hosts, write.volume, &new.spec, self.now);
             let is_switchover =
@@ -389,6 +399,10 @@ impl World {
         self.settle();
         let primary = self.primary();
         self.checks.find_writes(&self.hosts, primary, self.now);
+        self.into_report()
+    }
+
+    fn into_report(self) -> Report {
         let mut hasher = DefaultHasher::new();
         self.checks.acknowledged.hash(&mut hasher);
         let writes = self.checks.acknowledged.0.values().sum::<u32>() as usize;
