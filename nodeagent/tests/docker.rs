@@ -434,6 +434,41 @@ async fn a_dead_sandbox_is_made_anew_with_its_containers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn exit_with_0_after_a_foreign_stop_signal_fails_the_pod() {
+    let host = Host::new("interrupted").await;
+    let agent = host.agent().await;
+    let script = "trap 'exit 0' TERM USR1; echo ready; sleep 1000 & wait";
+    let mut containers = Vec::new();
+    for name in ["watched", "unwatched", "finished"] {
+        host.cluster.create_pod(NODE, name, json!({"restartPolicy": "Never", "containers": [host.shell("c", script)]}));
+        let pod = host.cluster.running(name).await;
+        let ready = async { while !host.logs(&pod, 0).await.contains("ready") {} };
+        tokio::time::timeout(crate::support::PATIENCE, ready).await.unwrap();
+        containers.push(container_id(first(&pod)));
+    }
+    let outcome = async |name: &str| {
+        let reason = |pod: &Value| first(pod)["state"]["terminated"]["reason"].as_str().map(str::to_owned);
+        host.cluster.wait_pod(name, "its exit", reason).await
+    };
+    host.runtime.signal(&containers[0], "SIGTERM").await.unwrap();
+    assert_eq!(outcome("watched").await, "Interrupted");
+
+    agent.leave().await;
+    host.runtime.signal(&containers[2], "SIGUSR1").await.unwrap();
+    // Only the sandbox shows a shutdown afterwards, so the container gets a signal that does not count.
+    let all = host.runtime.list().await.unwrap();
+    let sandbox = all.iter().find(|listed| listed.owner.pod == "unwatched" && listed.id != containers[1]).unwrap();
+    for (id, signal) in [(&sandbox.id, "SIGTERM"), (&containers[1], "SIGUSR1")] {
+        host.runtime.signal(id, signal).await.unwrap();
+        let exited =
+            async { while host.runtime.list().await.unwrap().iter().any(|row| row.id == *id && row.running) {} };
+        tokio::time::timeout(crate::support::PATIENCE, exited).await.unwrap();
+    }
+    let _agent = host.agent().await;
+    assert_eq!([outcome("unwatched").await, outcome("finished").await], ["Interrupted", "Completed"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_slow_reader_makes_the_writer_wait() {
     let host = Host::new("slow").await;
     let _agent = host.agent().await;

@@ -445,6 +445,15 @@ pub struct Exit {
     pub finished_at: Timestamp,
 }
 
+/// Why a container that has exited may not have finished its work, whatever its exit code is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Interruption {
+    /// A client of the runtime, which may be the node agent, sent it a stop signal.
+    Signal,
+    /// It was stopped together with its sandbox, as when the runtime or the host shuts down.
+    Shutdown,
+}
+
 /// A container as the runtime sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
@@ -622,6 +631,10 @@ pub trait Runtime: Send + Sync + 'static {
     fn list(&self) -> BoxFuture<'_, Result<Vec<Listed>, RuntimeError>>;
     /// Inspects one container.
     fn inspect<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Observed, RuntimeError>>;
+    /// What has interrupted a container that has exited. Its sandbox is part of the evidence, so ask before removing that.
+    fn interruption<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, Result<Option<Interruption>, RuntimeError>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// An endless stream of events. It starts with a [`RuntimeEvent::Relist`] once it is subscribed.
     fn events(&self) -> BoxStream<'static, RuntimeEvent>;
     /// The image, if it is on this host.

@@ -3,8 +3,8 @@
 use super::backoff::Backoff;
 use super::machine::Out;
 use super::message::{Command, Found};
-use super::planned_stop;
 use super::state::{ContainerState, Ended, Intent, PodState, Role, Run, Running, Sandbox};
+use super::{interruption, planned_stop};
 use crate::runtime::{Exit, ImageInfo, RunState, SANDBOX, SandboxInfo};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
@@ -40,6 +40,11 @@ pub(super) fn adopt(state: &mut PodState, mut found: Vec<Found>, now: Timestamp,
             let pod_level = api.resources.as_ref().or(super::state::spec(&state.pod).resources.as_ref());
             running.resources = super::resources::effective(running.resources.as_ref(), pod_level);
         }
+    }
+    for index in 0..state.containers.len() {
+        let Run::Ended(ended) = state.containers[index].run.clone() else { continue };
+        let cause = found.iter().find(|found| found.observed.id == ended.id).and_then(|found| found.interruption);
+        state.containers[index].run = Run::Ended(interruption::judge(state, index, ended, cause, false));
     }
     let began = state.containers.iter().any(|c| c.role == Role::App && !matches!(c.run, Run::Idle));
     for container in state.containers.iter_mut().filter(|c| began && c.role == Role::Init) {
@@ -102,7 +107,7 @@ fn adopt_container<'a>(
     if let Some(since) = since {
         container.backoff = Backoff::resumed(newest.attempt, since);
     }
-    for Found { observed, message } in older {
+    for Found { observed, message, .. } in older {
         match &observed.state {
             RunState::Exited(exit) if container.last.is_none() => {
                 container.last =

@@ -10,8 +10,8 @@ use super::state::{
     Cause, ContainerState, Ended, Image, Intent, PodState, Removal, Role, Run, Running, Sandbox, Verdict, Volumes,
     Waiting, spec,
 };
-use super::{adopt, definition, ephemeral, probe, resize, restart_all, stop};
-use crate::runtime::{Exit, ImageInfo, RunState, SandboxInfo};
+use super::{adopt, definition, ephemeral, interruption, probe, resize, restart_all, stop};
+use crate::runtime::{Exit, ImageInfo, Interruption, RunState, SandboxInfo};
 use jiff::{SignedDuration, Timestamp};
 
 /// How long a pull's error is shown before its back-off is, in seconds.
@@ -153,8 +153,10 @@ fn fold(state: &mut PodState, event: Event, now: Timestamp, out: &mut Out) -> bo
             }
         }
         Event::Started { index, result } => started(state, index, result, now, out),
-        Event::Ended { id, exit, message } => ended(state, &id, |image| Ended::new(id.clone(), image, exit, message)),
-        Event::Lost { id } => ended(state, &id, |image| Ended::lost(id.clone(), image, now)),
+        Event::Ended { id, exit, message, interruption } => {
+            ended(state, &id, interruption, |image| Ended::new(id.clone(), image, exit, message));
+        }
+        Event::Lost { id } => ended(state, &id, None, |image| Ended::lost(id.clone(), image, now)),
         Event::Probed { id, kind, outcome } => probe::handle_result(state, &id, kind, outcome, now, out),
         Event::Hooked { id, hook, result } => hook::handle_result(state, &id, hook, result, now, out),
         Event::Removed(result) => {
@@ -266,19 +268,21 @@ fn started(
     let who = named(state, index);
     match result {
         Ok(found) => {
-            let Found { observed, message } = *found;
+            let Found { observed, message, interruption } = *found;
             out.record(false, "Created", format!("Created container: {}", who.name), Some(who));
             out.record(false, "Started", format!("Started container {}", who.name), Some(who));
             let post_start = matches!(observed.state, RunState::Running { .. })
                 && hook::start(state, index, &observed.id, Hook::PostStart, out);
-            let container = &mut state.containers[index];
-            container.waiting = None;
-            container.run = match observed.state {
+            state.containers[index].waiting = None;
+            state.containers[index].run = match observed.state {
                 RunState::Running { started_at } => {
-                    let running = Running::new(&observed, started_at, container);
+                    let running = Running::new(&observed, started_at, &state.containers[index]);
                     Run::Running(Running { post_start, ..running })
                 }
-                RunState::Exited(exit) => Run::Ended(Ended::new(observed.id, observed.image, exit, message)),
+                RunState::Exited(exit) => {
+                    let ended = Ended::new(observed.id, observed.image, exit, message);
+                    Run::Ended(interruption::judge(state, index, ended, interruption, false))
+                }
                 RunState::Created => Run::Idle,
             };
         }
@@ -301,13 +305,16 @@ fn started(
     }
 }
 
-fn ended(state: &mut PodState, id: &str, how: impl FnOnce(ImageInfo) -> Ended) {
-    for container in &mut state.containers {
-        if let Run::Running(running) = &container.run
+fn ended(state: &mut PodState, id: &str, interruption: Option<Interruption>, how: impl FnOnce(ImageInfo) -> Ended) {
+    for index in 0..state.containers.len() {
+        if let Run::Running(running) = &state.containers[index].run
             && running.id == id
         {
             let replaced = running.stop.is_some_and(|stop| stop.replaced);
-            container.run = Run::Ended(Ended { replaced, ..how(running.image.clone()) });
+            let ended = Ended { replaced, ..how(running.image.clone()) };
+            let ended = interruption::judge(state, index, ended, interruption, running.stop.is_some());
+            let container = &mut state.containers[index];
+            container.run = Run::Ended(ended);
             container.waiting = None;
             return;
         }

@@ -3,7 +3,7 @@
 use super::hook::Hook;
 use super::probe::{Kind, Outcome};
 use super::state::Verdict;
-use crate::runtime::{Exit, ImageInfo, Observed, SandboxInfo};
+use crate::runtime::{Exit, ImageInfo, Interruption, Observed, SandboxInfo};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use std::sync::Arc;
@@ -57,6 +57,8 @@ pub enum Event {
         exit: Exit,
         /// Its termination message.
         message: String,
+        /// What has interrupted it, if that matters.
+        interruption: Option<Interruption>,
     },
     /// A container disappeared.
     Lost {
@@ -101,6 +103,8 @@ pub struct Found {
     pub observed: Observed,
     /// Its termination message, empty if it has none (yet).
     pub message: String,
+    /// What has interrupted it, if that matters.
+    pub interruption: Option<Interruption>,
 }
 
 /// An image that was found or pulled.

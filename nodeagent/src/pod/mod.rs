@@ -18,6 +18,7 @@ pub(crate) mod files;
 pub(crate) mod handler;
 mod hold;
 pub(crate) mod hook;
+mod interruption;
 pub(crate) mod machine;
 pub(crate) mod message;
 mod oom_score;

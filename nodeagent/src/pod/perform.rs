@@ -15,7 +15,7 @@ use super::message::{Event, Found, Record, StartFailure};
 use super::state::{PodState, Role, Run, Sandbox, container as container_at, containers, spec, uid};
 use super::user::Identities;
 use super::volumes::{self, Claimed};
-use super::{env_file, etc_hosts, hold, runtime_class, service_links, simulation, termination, user};
+use super::{env_file, etc_hosts, hold, interruption, runtime_class, service_links, simulation, termination, user};
 use crate::api::ApiFailure;
 use crate::configs::{Config, Key};
 use crate::image::login::Logins;
@@ -385,10 +385,11 @@ fn mounts(
     Ok((mounts, memory))
 }
 
-/// `observed` with the termination message it left, if it ended.
+/// `observed` with its termination message and its interruption, if it ended.
 pub async fn found(context: &Context, pod: &Pod, observed: Observed) -> Found {
     let message = termination::message(context, pod, &observed).await;
-    Found { observed, message }
+    let interruption = interruption::find(context, pod, &observed).await;
+    Found { observed, message, interruption }
 }
 
 /// Inspects a container after a runtime event.
@@ -398,9 +399,9 @@ pub async fn look(context: &Context, pod: &Pod, id: &str, sandbox: bool) -> Even
         Ok(Observed { state: RunState::Running { .. } | RunState::Created, .. }) => Event::Tick,
         Ok(_) if sandbox => Event::SandboxEnded { id: id.to_owned() },
         Ok(observed) => {
-            let message = termination::message(context, pod, &observed).await;
+            let Found { observed, message, interruption } = found(context, pod, observed).await;
             match observed.state {
-                RunState::Exited(exit) => Event::Ended { id: id.to_owned(), exit, message },
+                RunState::Exited(exit) => Event::Ended { id: id.to_owned(), exit, message, interruption },
                 RunState::Created | RunState::Running { .. } => Event::Tick,
             }
         }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 mod changes;
 mod ends;
 mod hooks;
+mod interruptions;
 mod order;
 mod planned_stops;
 mod probes;
@@ -75,7 +76,8 @@ impl Story {
         let status = typed.status.clone().unwrap_or_default();
         let mut story = Self { state, now: 0, object, status };
         assert_eq!(story.hear(Event::Updated(typed)), []);
-        let found = found.into_iter().map(|observed| Found { observed, message: String::new() }).collect();
+        let found =
+            found.into_iter().map(|observed| Found { observed, message: String::new(), interruption: None }).collect();
         let commands = story.hear(Event::Adopted(found));
         (story, commands)
     }
@@ -109,12 +111,15 @@ impl Story {
         let name = self.state.containers[index].name.clone();
         let hash = container(&self.state.pod, index).map(|c| definition::hash(&c)).unwrap_or_default();
         let observed = Observed { hash, ..observed(&name, attempt, RunState::Running { started_at: at(self.now) }) };
-        self.hear(Event::Started { index, result: Ok(Box::new(Found { observed, message: String::new() })) })
+        self.hear(Event::Started {
+            index,
+            result: Ok(Box::new(Found { observed, message: String::new(), interruption: None })),
+        })
     }
 
     fn ended(&mut self, name: &str, attempt: u32, code: i32) -> Vec<Command> {
         let (id, exit) = (format!("{name}-{attempt}"), exit(code, self.now));
-        self.hear(Event::Ended { id, exit, message: String::new() })
+        self.hear(Event::Ended { id, exit, message: String::new(), interruption: None })
     }
 
     fn fetched(&mut self, index: usize) -> Vec<Command> {
@@ -547,7 +552,7 @@ fn nothing_is_started_twice_whatever_is_heard() {
                             let observed = observed("c", attempt, RunState::Running { started_at: at(story.now) });
                             answers.push(Event::Started {
                                 index,
-                                result: Ok(Box::new(Found { observed, message: String::new() })),
+                                result: Ok(Box::new(Found { observed, message: String::new(), interruption: None })),
                             });
                         } else {
                             let failure = StartFailure::Create { reason: "CreateContainerError", message: "no".into() };
@@ -560,6 +565,7 @@ fn nothing_is_started_twice_whatever_is_heard() {
                                 id: format!("c-{attempt}"),
                                 exit: exit(143, story.now),
                                 message: String::new(),
+                                interruption: None,
                             });
                         }
                     }
@@ -582,6 +588,7 @@ fn nothing_is_started_twice_whatever_is_heard() {
                     id: format!("c-{attempt}"),
                     exit: exit(random.random_range(0..2), story.now),
                     message: String::new(),
+                    interruption: None,
                 });
             }
             if random.random_bool(0.05) {

@@ -3,8 +3,8 @@
 use crate::exec::ExecState;
 use crate::{
     Connection, ContainerSpec, ControlGroup, Counters, Devices, DialError, ExecSpec, HostCounters, HostFacts,
-    ImageInfo, ImageSettings, Layer, Limits, Listed, LogQuery, Login, NamedImage, NetworkSpec, Observed, Output,
-    PodNetwork, PullError, Runtime, RuntimeError, RuntimeEvent, SandboxInfo, SandboxSpec, Session, SessionId,
+    ImageInfo, ImageSettings, Interruption, Layer, Limits, Listed, LogQuery, Login, NamedImage, NetworkSpec, Observed,
+    Output, PodNetwork, PullError, Runtime, RuntimeError, RuntimeEvent, SandboxInfo, SandboxSpec, Session, SessionId,
     StartError, Statistics,
 };
 use bollard::Docker;
@@ -30,6 +30,7 @@ mod hijack;
 mod host;
 mod image_store;
 mod images;
+mod interruption;
 mod lifecycle;
 mod listing;
 mod log_files;
@@ -204,6 +205,10 @@ impl Runtime for DockerRuntime {
 
     fn inspect<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Observed, RuntimeError>> {
         listing::inspect(&self.docker, id).boxed()
+    }
+
+    fn interruption<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<Option<Interruption>, RuntimeError>> {
+        interruption::find(self, id).boxed()
     }
 
     fn events(&self) -> BoxStream<'static, RuntimeEvent> {
