@@ -1,14 +1,17 @@
 //! Keeps a pod of a held copy or of a drill waiting if the node cannot confine it.
 
 use super::context::Context;
-use super::state::{spec, uid};
+use super::state::{containers, spec, uid};
+use super::volumes;
 use crate::api::ApiFailure;
 use crate::network::policy::hold::Hold;
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, Pod};
+use crate::node::local_volumes::annotation;
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, Pod, Volume, VolumeMount};
 use kubus_api::hold::{WHOLE_CLUSTER, is_held};
 use kubus_client::stored;
 use kubus_proto::request::Method;
-use kubus_proto::storage::LOCAL_FINALIZER;
+use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER};
+use kubus_volumes::refuse_mounts_below;
 use std::path::Path;
 use std::time::Duration;
 
@@ -76,39 +79,96 @@ pub(super) async fn is_drill(context: &Context) -> Result<bool, ApiFailure> {
     Ok(!context.network.is_simulated() && holds(context, WHOLE_CLUSTER).await?)
 }
 
-/// Whether a drill would share this volume with its original, past the pod's rules. `root` has the node's own volumes. On
-/// the original's machine, a restored volume names the original's directory until its own data has arrived.
-pub(super) fn is_shared_with_original(volume: &PersistentVolume, root: &Path) -> bool {
-    let Some(spec) = &volume.spec else { return false };
+/// Whether a drill would share the pod's volume with its original, past the pod's rules. `persistent` is what its claim is
+/// bound to, and `root` has the node's own volumes.
+pub(super) fn is_shared_with_original(
+    pod: &Pod,
+    volume: &Volume,
+    persistent: Option<&PersistentVolume>,
+    root: &Path,
+) -> bool {
+    if let Some(host) = &volume.host_path {
+        return !is_only_read(pod, volume, host.path.as_ref());
+    }
+    let Some(PersistentVolume { metadata, spec: Some(spec), .. }) = persistent else { return volume.nfs.is_some() };
     let path = spec.local.as_ref().map(|local| &local.path).or(spec.host_path.as_ref().map(|host| &host.path));
     let Some(path) = path.map(Path::new) else { return true };
-    let is_provisioned = volume.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == LOCAL_FINALIZER);
+    if !metadata.finalizers.iter().flatten().any(|finalizer| finalizer == LOCAL_FINALIZER) {
+        let changes_owner = volumes::ownership(pod).is_some() && !volumes::is_read_only(volume);
+        return changes_owner || !is_only_read(pod, volume, path);
+    }
+    // On the original's machine, a restored volume names the original's directory until its own data has arrived.
     let parent = path.parent().and_then(|parent| parent.canonicalize().ok());
-    is_provisioned && path.exists() && parent != root.canonicalize().ok()
+    let would_be_created = parent.is_some() && annotation(metadata, CREATE_DIRECTORY).is_some();
+    (path.exists() || would_be_created) && parent != root.canonicalize().ok()
+}
+
+/// Whether the pod cannot change anything at a path of the host. Even for a read-only mount, a missing path or subPath is
+/// created, and sockets, devices and the mounts below it stay writable.
+fn is_only_read(pod: &Pod, volume: &Volume, path: &Path) -> bool {
+    let is_read_only = |mount: &VolumeMount| {
+        let has_sub_path = mount.sub_path.iter().chain(&mount.sub_path_expr).any(|part| !part.is_empty());
+        !has_sub_path && (mount.read_only == Some(true) || volumes::is_read_only(volume))
+    };
+    let mounts = containers(pod).flat_map(|(container, _)| container.volume_mounts.iter().flatten());
+    mounts.filter(|mount| mount.name == volume.name).all(is_read_only)
+        && (path.is_file() || (path.is_dir() && refuse_mounts_below(path).is_ok()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use serde_json::{Value, from_value, json};
+
+    fn is_shared(volume: &Value, is_read_only: bool, persistent: Option<Value>, root: &Path) -> bool {
+        let mounts = json!([{"name": "", "mountPath": "/v", "readOnly": is_read_only}]);
+        let pod = from_value(json!({"spec": {"containers": [{"name": "c", "volumeMounts": mounts}]}})).expect("a pod");
+        let persistent: Option<PersistentVolume> = persistent.map(|object| from_value(object).expect("a volume"));
+        is_shared_with_original(&pod, &from_value(volume.clone()).expect("a volume"), persistent.as_ref(), root)
+    }
 
     #[test]
     fn drill_shares_remote_volumes_and_the_directories_of_another_home() {
         let homes = tempfile::tempdir().expect("a directory");
-        let local = |home: &str| {
-            let path = homes.path().join(home).join("data");
-            std::fs::create_dir_all(&path).expect("a directory");
-            json!({"local": {"path": path}})
-        };
-        for (spec, expected) in [
-            (local("drill"), false),
-            (local("original"), true),
-            (json!({"local": {"path": homes.path().join("absent/data")}}), false),
-            (json!({"nfs": {"server": "nas", "path": "/"}}), true),
+        let local = |path: &str| json!({"local": {"path": homes.path().join(path)}});
+        for home in ["drill", "original"] {
+            std::fs::create_dir_all(homes.path().join(home).join("data")).expect("a directory");
+        }
+        let unused = json!({CREATE_DIRECTORY: "unused"});
+        for (spec, annotations, expected) in [
+            (local("drill/data"), json!({}), false),
+            (local("drill/new"), unused.clone(), false),
+            (local("original/data"), json!({}), true),
+            (local("original/new"), unused, true),
+            (local("absent/data"), json!({}), false),
+            (json!({"nfs": {"server": "nas", "path": "/"}}), json!({}), true),
         ] {
-            let volume = json!({"metadata": {"finalizers": [LOCAL_FINALIZER]}, "spec": spec});
-            let volume = serde_json::from_value(volume).expect("a volume");
-            assert_eq!(is_shared_with_original(&volume, &homes.path().join("drill")), expected, "{spec}");
+            let volume =
+                json!({"metadata": {"finalizers": [LOCAL_FINALIZER], "annotations": annotations}, "spec": spec});
+            assert_eq!(is_shared(&json!({}), false, Some(volume), &homes.path().join("drill")), expected, "{spec}");
+        }
+    }
+
+    #[test]
+    fn drill_shares_every_host_path_that_its_pod_could_change() {
+        let host = tempfile::tempdir().expect("a directory");
+        let socket = host.path().join("socket");
+        let _listener = std::os::unix::net::UnixListener::bind(&socket).expect("a socket");
+        let missing = host.path().join("missing");
+        for (path, is_read_only, expected) in [
+            (host.path(), false, true),
+            (host.path(), true, false),
+            (&missing, true, true),
+            (&socket, true, true),
+            (Path::new("/"), true, true),
+        ] {
+            let is_shared = |volume: Value, persistent| is_shared(&volume, is_read_only, persistent, &missing);
+            let found = [
+                is_shared(json!({"hostPath": {"path": path}}), None),
+                is_shared(json!({}), Some(json!({"spec": {"hostPath": {"path": path}}}))),
+                is_shared(json!({}), Some(json!({"spec": {"local": {"path": path}}}))),
+            ];
+            assert_eq!(found, [expected; 3], "{path:?} {is_read_only}");
         }
     }
 }

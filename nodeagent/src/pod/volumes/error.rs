@@ -73,7 +73,9 @@ pub enum Cause {
     Lost(String),
     #[error("the deletion of the volume was undone, and the node is moving its directory back")]
     Undeleting,
-    #[error("this cluster is a drill, and the volume's data may be the original's")]
+    #[error(
+        "this cluster is a drill, and the volume's data may be the original's; the pod waits until the drill replaces it"
+    )]
     OfOriginal,
     #[error("cannot tell whether this cluster is a drill: {0}")]
     DrillUnknown(ApiFailure),

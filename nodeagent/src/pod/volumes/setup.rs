@@ -221,13 +221,7 @@ impl Setup<'_> {
         if let Some(refused) = found.iter().find(|found| found.field.effect == Effect::Refused) {
             return Err(Cause::UnsupportedField(refused.to_string()));
         }
-        let root = local_volumes::directory(&self.context.node.data_dir);
-        let is_shared = self.persistent_volume().is_some_and(|volume| hold::is_shared_with_original(volume, &root));
-        if (is_shared || self.volume.nfs.is_some())
-            && hold::is_drill(self.context).await.map_err(Cause::DrillUnknown)?
-        {
-            return Err(Cause::OfOriginal);
-        }
+        self.refuse_in_drill(&link).await?;
         if let Some(image) = &self.volume.image {
             return self.unpack(image, &link).await;
         }
@@ -259,6 +253,24 @@ impl Setup<'_> {
             None => self.mount_shared().await?,
         };
         Ok(write::link(&link, &target)?)
+    }
+
+    /// Fails if the cluster is a drill, and the pod could change the original's data.
+    async fn refuse_in_drill(&self, link: &Path) -> Result<(), Cause> {
+        let root = local_volumes::directory(&self.context.node.data_dir);
+        // A static pod is the host's, and must start without the API.
+        if self.context.mirrors.is_static(uid(self.pod))
+            || !hold::is_shared_with_original(self.pod, self.volume, self.persistent_volume(), &root)
+        {
+            return Ok(());
+        }
+        match hold::is_drill(self.context).await {
+            Ok(false) => Ok(()),
+            Ok(true) => Err(Cause::OfOriginal),
+            // The pod has had the volume before, so its containers may restart without the API.
+            Err(ApiFailure::Unavailable(_)) if link.is_symlink() => Ok(()),
+            Err(failure) => Err(Cause::DrillUnknown(failure)),
+        }
     }
 
     fn size(&self, volume: &PersistentVolume) -> Result<Option<kubus_volumes::Size>, Cause> {
