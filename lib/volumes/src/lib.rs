@@ -35,7 +35,7 @@ mod users;
 mod view;
 mod volume;
 
-pub use capture::{Capture, Changes, LastPass};
+pub use capture::{Capture, Changes, LastPass, WriteWatch};
 pub use conversion::Conversion;
 pub use disks::Disks;
 pub use image::supported_formats;

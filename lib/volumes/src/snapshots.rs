@@ -93,7 +93,8 @@ impl Snapshots {
             SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
         let check = || {
             if !view.is_stable() && has_been_used() {
-                return Err(io::Error::other(in_use_message(view.is_block())));
+                let problem = "a pod uses the volume, so a copy would not be one point in time";
+                return Err(io::Error::other(format!("{problem}; {}", remedy(view.is_block()))));
             }
             if !view.is_stable() && inode() != Some(first_inode) {
                 return Err(io::Error::other("the volume was deleted or replaced while it was copied"));
@@ -166,11 +167,12 @@ impl Snapshots {
     }
 }
 
-fn in_use_message(is_block: bool) -> String {
+/// How to get a copy of a volume that has no point in time while pods use it.
+pub(crate) fn remedy(is_block: bool) -> String {
     let needs = if is_block {
         "a node that keeps its local volumes on XFS or Btrfs"
     } else {
         "a Btrfs claim, as from `kubus volume convert`"
     };
-    format!("a pod uses the volume, so a copy would not be one point in time; stop its pods, or use {needs}")
+    format!("stop its pods, or use {needs}")
 }

@@ -3,9 +3,11 @@
 mod changes;
 mod last_pass;
 mod pause;
+mod write_watch;
 
 pub use changes::Changes;
 pub use last_pass::LastPass;
+pub use write_watch::WriteWatch;
 
 use crate::staging::lock;
 use crate::users::Users;

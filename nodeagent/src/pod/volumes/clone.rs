@@ -7,7 +7,7 @@ use crate::pod::context::Context;
 use crate::weak_map::WeakMap;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kubus_proto::storage::{CLONE_SOURCE, directory_of};
-use kubus_volumes::{Space, Volume, copy_exactly, refuse_mounts_below};
+use kubus_volumes::{Space, Users, Volume, WriteWatch, copy_exactly, refuse_mounts_below};
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::{fs, io};
@@ -33,6 +33,7 @@ pub async fn fill(context: &Context, volume: &PersistentVolume, source: Option<P
     if let Some(foreign) = source.iter().chain([&target]).find(is_foreign) {
         return Err(Cause::ForeignCloneSource(foreign.clone()));
     }
+    let users = Users::new(&context.node.data_dir);
     let source = match source {
         Some(source) if !source.is_dir() => return Err(Cause::NoCloneSource(source)),
         Some(source) if size.is_none() && Volume::at(&source).is_plain() => {
@@ -43,7 +44,7 @@ pub async fn fill(context: &Context, volume: &PersistentVolume, source: Option<P
         source => {
             let create = move || {
                 let _lock = lock;
-                sized::create(&Volume::at(&target), size, source.as_deref().map(Volume::at).as_ref())
+                sized::create(&Volume::at(&target), size, source.as_deref().map(Volume::at).as_ref(), &users)
             };
             return blocking(create).await.map_err(|cause| Cause::Create(Box::new(cause)));
         }
@@ -53,14 +54,19 @@ pub async fn fill(context: &Context, volume: &PersistentVolume, source: Option<P
     // The dot keeps it out of backups.
     let partial = own.join(format!(".cloning-{}", volume.metadata.uid.as_deref().unwrap_or_default()));
     let copying = tokio::spawn(async move {
+        let original = Volume::at(&source);
+        let watch = blocking(move || WriteWatch::begin(&original, &users)).await?;
         helper::remove(runtime.as_ref(), &partial).await?;
         fs::create_dir(&partial)?;
         let pair = [source, partial.clone()];
-        let copied = if helper::is_needed() {
+        let mut copied = if helper::is_needed() {
             helper::run(runtime.as_ref(), "copy", &pair).await
         } else {
             blocking(move || copy_exactly(&pair[0], &pair[1], || Space::measure(&own)?.require_reserve())).await
         };
+        if copied.is_ok() {
+            copied = blocking(move || watch.check()).await;
+        }
         if copied.is_err() {
             // It may have taken all the space above the reserve.
             helper::remove(runtime.as_ref(), &partial).await?;

@@ -5,7 +5,7 @@ use crate::mounts;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kubus_proto::sized_volumes::{Format, capacity_bytes, is_sized};
 use kubus_proto::storage::directory_of;
-use kubus_volumes::{Size, Space, Staging, Volume};
+use kubus_volumes::{Size, Space, Staging, Users, Volume, WriteWatch};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -21,9 +21,10 @@ pub fn size(volume: &PersistentVolume, root: &Path) -> Result<Option<Size>, Caus
 }
 
 /// Creates a volume, empty or as a copy of `source`. Blocks.
-pub fn create(target: &Volume, size: Option<Size>, source: Option<&Volume>) -> io::Result<()> {
+pub fn create(target: &Volume, size: Option<Size>, source: Option<&Volume>, users: &Users) -> io::Result<()> {
+    let watch = source.map(|source| WriteWatch::begin(source, users)).transpose()?;
     let fill = |data: &Path| {
-        let Some(source) = source else { return Ok(()) };
+        let Some((source, watch)) = source.zip(watch.as_ref()) else { return Ok(()) };
         let view = source.view()?;
         if view.is_block() != size.is_some_and(|size| size.format == Format::Block) {
             return Err(io::Error::other("the data source has another volumeMode"));
@@ -33,7 +34,8 @@ pub fn create(target: &Volume, size: Option<Size>, source: Option<&Volume>) -> i
             // It has its space already.
             Some(_) => Ok(()),
             None => Space::measure(target.root())?.require_reserve(),
-        })
+        })?;
+        if view.is_stable() || view.is_block_unchanged(source) { Ok(()) } else { watch.check() }
     };
     match size {
         Some(size) if source.is_none() => target.create_empty(size),
