@@ -56,8 +56,10 @@ fn guard_outlasts_its_processes_has_its_authors_rights_and_undoes_once() {
     cluster.run("kubus up");
     guards(1, "Undone");
     assert!(uses("present"));
+    assert!(cluster.fails("kubus --as=ci rollout status deployment/web").contains("was taken back"));
 
     apply("from-git");
+    assert!(cluster.fails("kubus rollout status deployment/web").contains("taken back"));
     guards(2, "Undone");
     assert!(uses("present") && cluster.run("kubus describe deployment web").contains("ReleaseUndone"));
     let repeated = cluster.kubus(&["--as=ci", "apply", "--server-side", "-f", &file("from-git")]);
@@ -65,6 +67,7 @@ fn guard_outlasts_its_processes_has_its_authors_rights_and_undoes_once() {
     assert!(guards(3, "Kept").contains("applied again") && uses("from-git"));
     apply("present");
     guards(4, "Healthy");
+    cluster.run("kubus --as=ci rollout status deployment/web");
 
     apply("revoked");
     cluster.run("kubus delete rolebinding ci");

@@ -2,6 +2,7 @@
 
 pub(crate) mod history;
 mod status;
+mod undone;
 
 use super::change::ChangeArgs;
 use crate::context::{Context, PatchKind, Target};

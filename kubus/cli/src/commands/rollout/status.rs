@@ -1,5 +1,6 @@
 //! `kubus rollout status`.
 
+use super::undone;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::fail;
@@ -10,7 +11,9 @@ use kubus_proto::rollout::{self, State};
 use serde_json::Value;
 use std::time::Duration;
 
-/// Prints each new state of the rollout until it finishes.
+const TIMED_OUT: &str = "timed out waiting for the condition";
+
+/// Prints each new state of the rollout until it finishes. Fails if a guard has taken the release back.
 pub(super) async fn run(
     selected: &Selected,
     watch: bool,
@@ -24,24 +27,39 @@ pub(super) async fn run(
     let progress =
         |row: &KindRow, object: &Value| check_revision(row, object, revision).and_then(|()| progress(row, object));
     if !watch {
+        undone::check(selected, context).await?;
         context.console.line(&progress(selected.row, &selected.object)?.0);
         return Ok(());
     }
-    let mut last = String::new();
-    let timeout = timeout.filter(|timeout| !timeout.is_zero());
-    let (namespace, name) = (selected.namespace(), selected.name());
-    let text = "timed out waiting for the condition";
-    wait_until(context, selected.row, namespace, name, timeout, text, |object| {
-        let Some(object) = object else { fail!("object has been deleted") };
-        let (text, done) = progress(selected.row, object)?;
-        if text != last {
-            context.console.line(&text);
-            last = text;
+    let following = async {
+        let mut last = String::new();
+        let mut generation = selected.object["metadata"]["generation"].clone();
+        let mut is_done = false;
+        while !is_done {
+            undone::check(selected, context).await?;
+            wait_until(context, selected.row, selected.namespace(), selected.name(), None, TIMED_OUT, |object| {
+                let Some(object) = object else { fail!("object has been deleted") };
+                // The new spec may be a guard's undo, whose rollout must not pass for that of the release.
+                if object["metadata"]["generation"] != generation {
+                    generation = object["metadata"]["generation"].clone();
+                    return Ok(true);
+                }
+                let text;
+                (text, is_done) = progress(selected.row, object)?;
+                if text != last {
+                    context.console.line(&text);
+                    last = text;
+                }
+                Ok(is_done)
+            })
+            .await?;
         }
-        Ok(done)
-    })
-    .await?;
-    Ok(())
+        Ok(())
+    };
+    match timeout.filter(|timeout| !timeout.is_zero()) {
+        Some(timeout) => tokio::time::timeout(timeout, following).await.map_err(|_| CliError::message(TIMED_OUT))?,
+        None => following.await,
+    }
 }
 
 /// Fails if a Deployment's latest revision is not the `pinned` one.
