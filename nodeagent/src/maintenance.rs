@@ -2,6 +2,7 @@
 //! `kubus node stop`, and `terminate` before either.
 
 use crate::options::NodeOptions;
+use crate::pod::volumes::{self, secrets};
 use crate::pod_logs::PodLogs;
 use crate::runtime::docker;
 use crate::runtime::host::can_mount;
@@ -10,7 +11,7 @@ use anyhow::Context;
 use clap::{Args, Parser, Subcommand};
 use jiff::SignedDuration;
 use kubus_proto::time_span;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The whole command line: agent flags or a maintenance subcommand.
 #[derive(Clone, Debug, Parser)]
@@ -67,12 +68,27 @@ pub async fn run(action: &Maintenance) -> anyhow::Result<usize> {
     }
     let daemon = docker::connect(target.docker_socket.as_deref()).await?;
     Ok(match action {
-        Maintenance::Purge(_) => docker::purge(&daemon, cluster, node).await?,
+        Maintenance::Purge(_) => {
+            // First, because a repeated purge would not find the directories without their sandboxes.
+            for data_dir in docker::data_directories(&daemon, cluster, node).await? {
+                remove_secrets(&data_dir);
+            }
+            docker::purge(&daemon, cluster, node).await?
+        }
         Maintenance::Halt(_) => docker::halt(&daemon, cluster, node).await?,
         Maintenance::Terminate { limit, .. } => {
             docker::terminate(&daemon, cluster, node, limit.map(SignedDuration::unsigned_abs)).await?
         }
     })
+}
+
+/// Removes the secrets that an agent without root has left on the disk.
+fn remove_secrets(data_dir: &Path) {
+    for uid in volumes::kept(data_dir) {
+        if let Err(error) = secrets::remove(&volumes::pod_directory(data_dir, &uid)) {
+            tracing::warn!(%error, "a pod's secrets stay on the disk");
+        }
+    }
 }
 
 /// After a purge, removes the mounts, log files and cgroups that the pods had on the host.

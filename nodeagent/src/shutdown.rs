@@ -7,6 +7,7 @@ use crate::pod::message::Event;
 use crate::pod::planned_stop;
 use crate::pod::state::{DEFAULT_GRACE_S, Verdict};
 use crate::pod::task::{Notice, PodHandle};
+use crate::pod::volumes::{pod_directory, secrets};
 use crate::sync::Pods;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
@@ -78,6 +79,12 @@ pub async fn end(pods: &Pods, periods: Periods, data_dir: &Path) {
     tokio::select! {
         () = terminate(pods, periods) => {}
         () = report(pods, &file) => {}
+    }
+    // A pod that never got a sandbox has no teardown.
+    for (uid, _) in pods.all().into_iter().filter(|(_, handle)| !runs(handle)) {
+        if let Err(error) = secrets::remove(&pod_directory(data_dir, &uid)) {
+            tracing::warn!(%error, "a pod's secrets stay on the disk");
+        }
     }
     _ = std::fs::remove_file(file);
 }

@@ -48,6 +48,8 @@ pub mod label {
     pub const CLUSTER: &str = "kubus.cluster";
     /// Node the container belongs to; in development several share a Docker daemon.
     pub const NODE: &str = "kubus.node";
+    /// On a sandbox: its node's data directory, for the cleanup after an agent that has died.
+    pub const DATA_DIRECTORY: &str = "kubus.data-directory";
 }
 
 pub mod exec {

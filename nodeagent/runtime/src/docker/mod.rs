@@ -58,7 +58,7 @@ mod usage;
 mod volumes;
 
 pub use cgroups::purge as purge_cgroups;
-pub use purge::{halt, purge, terminate};
+pub use purge::{data_directories, halt, purge, terminate};
 pub use settings::{NodeConfig, Settings};
 
 /// Timeout for the start of the daemon's response, in seconds.

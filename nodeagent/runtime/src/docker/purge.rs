@@ -1,10 +1,12 @@
 //! Removes, terminates or kills all containers of a cluster or a node.
 
-use super::{lifecycle, listing, network, volumes};
+use super::{failure, lifecycle, listing, network, volumes};
 use crate::{Listed, RuntimeError, SANDBOX, label};
 use bollard::Docker;
+use bollard::query_parameters::ListContainersOptions;
 use futures::stream::{self, StreamExt};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// Containers handled at the same time.
@@ -19,6 +21,22 @@ pub async fn purge(docker: &Docker, cluster: &str, node: Option<&str>) -> Result
     volumes::remove(docker, labels(cluster, node)).await?;
     network::remove(docker, labels(cluster, node)).await?;
     Ok(count)
+}
+
+/// The data directories of the nodes of `cluster`, or of one `node`, as far as they have sandboxes.
+pub async fn data_directories(
+    docker: &Docker,
+    cluster: &str,
+    node: Option<&str>,
+) -> Result<BTreeSet<PathBuf>, RuntimeError> {
+    let filters = HashMap::from([("label".to_owned(), labels(cluster, node))]);
+    let options = ListContainersOptions { all: true, filters: Some(filters), ..ListContainersOptions::default() };
+    let all = docker.list_containers(Some(options)).await.map_err(|error| failure("containers", error))?;
+    Ok(all
+        .into_iter()
+        .filter_map(|container| container.labels?.remove(label::DATA_DIRECTORY))
+        .map(PathBuf::from)
+        .collect())
 }
 
 /// Kills every running container of `cluster`, or of one `node`, without removing it, like a power failure. Returns

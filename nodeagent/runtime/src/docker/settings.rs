@@ -118,6 +118,8 @@ impl DockerRuntime {
 
     /// Completes the request for a sandbox.
     pub(super) fn complete_sandbox(&self, spec: &SandboxSpec, body: &mut ContainerCreateBody) {
+        let labels = body.labels.get_or_insert_default();
+        labels.insert(crate::label::DATA_DIRECTORY.to_owned(), self.data_dir.display().to_string());
         let host = body.host_config.get_or_insert_default();
         host.cgroup_parent = self.pod_cgroup(&spec.owner.uid).map(|group| group.name());
         let Some(node) = &self.settings.node_sandbox else { return };

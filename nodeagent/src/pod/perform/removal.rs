@@ -63,6 +63,7 @@ async fn release(context: &Context, pod: &Pod) -> Result<(), String> {
         host.devices.release(uid(pod)).await;
         volumes::setup::tear_down(host, uid(pod)).await.map_err(|error| report_unmount(context, pod, error))?;
     }
+    volumes::secrets::remove(&pod_directory(context, pod)).map_err(|error| report_unmount(context, pod, error))?;
     Users::new(&context.node.data_dir).leave(uid(pod)).map_err(|error| report_unmount(context, pod, error))
 }
 

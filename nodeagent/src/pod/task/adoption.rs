@@ -5,14 +5,19 @@ use crate::pod::message::Event;
 use crate::pod::perform;
 use crate::pod::planned_stop::PlannedStop;
 use crate::pod::state::PodState;
+use crate::pod::volumes::secrets;
 use crate::record_file;
-use crate::runtime::Observed;
+use crate::runtime::{Observed, RunState};
 use jiff::Timestamp;
+use kubus_proto::pod::is_finished;
 use std::path::PathBuf;
 
 impl Task {
     /// Returns whether the task is over.
     pub(super) async fn adopt(&mut self, observed: Vec<Observed>) -> bool {
+        if let Err(error) = self.adopt_secrets(&observed) {
+            tracing::warn!(%error, "a pod's secrets may stay on the disk");
+        }
         let mut found = Vec::new();
         for observed in observed {
             found.push(perform::found(&self.context, &self.state.pod, observed).await);
@@ -23,6 +28,18 @@ impl Task {
             self.perform(command, now);
         }
         self.step(Event::Tick)
+    }
+
+    /// Release 0.6.0 neither listed the secret volumes on the disk, nor removed those of a finished pod.
+    fn adopt_secrets(&self, observed: &[Observed]) -> Result<(), String> {
+        if self.context.host.is_some() {
+            return Ok(());
+        }
+        let pod = &self.state.pod;
+        let directory = perform::pod_directory(&self.context, pod);
+        secrets::record(pod, &directory)?;
+        let runs = observed.iter().any(|container| matches!(container.state, RunState::Running { .. }));
+        if is_finished(pod) && !runs { secrets::remove(&directory) } else { Ok(()) }
     }
 
     fn load_planned_stop(&self, now: Timestamp) -> Option<PlannedStop> {

@@ -14,6 +14,7 @@ mod nesting;
 mod ownership;
 mod payload;
 mod presence;
+pub(crate) mod secrets;
 pub(crate) mod setup;
 pub(crate) mod sized;
 mod write;

@@ -2,7 +2,7 @@
 
 use super::error::{Cause, SetupError, blocking};
 use super::{
-    Backing, Claimed, Layout, VolumeError, access, claim, has_files, helper, host_path, presence, sized,
+    Backing, Claimed, Layout, VolumeError, access, claim, has_files, helper, host_path, presence, secrets, sized,
     volume_directory, write,
 };
 use crate::api::ApiFailure;
@@ -127,6 +127,9 @@ async fn set_up_volumes(
     let projected = certificates::read(context, pod, volumes, !users.is_empty()).await;
     let sources = Sources { projected, ..sources(context, pod, volumes).await? };
     let (directory, host) = (pod_directory(context, pod), context.host.as_ref());
+    if host.is_none() {
+        secrets::record(pod, &directory).map_err(|error| SetupError::Directory(io::Error::other(error)))?;
+    }
     let mut all = Vec::new();
     for volume in volumes {
         all.push(Setup { context, host, layout, pod, volume, claimed: claimed(pod, volume, &sources) });
@@ -324,8 +327,7 @@ impl Setup<'_> {
     fn kind_of_files(&self) -> Option<Kind> {
         let volume = self.volume;
         if !self.has_kubelet_path() {
-            let is_secret = volume.secret.is_some() || volume.projected.is_some();
-            return (is_secret && self.host.is_some()).then_some(Kind::Projected);
+            return (secrets::is_secret(volume) && self.host.is_some()).then_some(Kind::Projected);
         }
         Some(match volume {
             Volume { config_map: Some(_), .. } => Kind::ConfigMap,
