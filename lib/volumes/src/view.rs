@@ -1,6 +1,8 @@
 //! Reads a volume's data, whatever its format. No file system is frozen for that: the kernel takes a point in time in one
 //! call, so a process that dies cannot leave a pod paused.
 
+pub(crate) mod hand_made;
+
 use crate::command::{run, tool};
 use crate::image::{FILES, Image, MOUNT_POINT, Mounted, WriteStamp, btrfs, unmount};
 use crate::mounts::{refuse_mount_at, refuse_mounts_below};

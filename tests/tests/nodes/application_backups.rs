@@ -156,14 +156,18 @@ fn troubled_claims_are_reported_and_cost_the_others_nothing() {
         pod["spec"]["containers"][0]["securityContext"] = json!({"capabilities": {"add": ["SYS_ADMIN"]}});
         create(&cluster, &pod);
     }
-    let spec = json!({"storageClassName": "manual", "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"],
-        "hostPath": {"path": sandbox_path("TMPDIR").join("manual")}});
-    create(
-        &cluster,
-        &json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "ssd"}, "spec": spec}),
-    );
-    create(&cluster, &sized_claim("foreign", "manual", "1Gi", json!({})));
-    shows(&cluster, "pvc/foreign", ".status.phase", "Bound");
+    let directory = sandbox_path("TMPDIR").join("manual");
+    std::fs::create_dir(&directory).and_then(|()| std::fs::write(directory.join("photo"), "pixels")).unwrap();
+    for (name, source) in [
+        ("manual", json!({"hostPath": {"path": directory}})),
+        ("foreign", json!({"nfs": {"server": "nas", "path": "/"}})),
+    ] {
+        let spec = json!({"storageClassName": name, "capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"]});
+        let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}});
+        create(&cluster, &merged(volume, json!({"spec": merged(spec, source)})));
+        create(&cluster, &sized_claim(name, name, "1Gi", json!({})));
+        shows(&cluster, &format!("pvc/{name}"), ".status.phase", "Bound");
+    }
     ["frozen", "crashing", "live"].iter().for_each(|name| reaches(&cluster, name, "Running"));
     // Only the claim's own image may be frozen.
     assert!(cluster.run("kubus exec frozen -- cat /proc/mounts").contains(" /v btrfs "));
@@ -183,6 +187,10 @@ fn troubled_claims_are_reported_and_cost_the_others_nothing() {
         let events = cluster.run(&format!("kubus get events --field-selector=involvedObject.name={claim}"));
         assert!(events.contains(warning), "{events}");
     }
+
+    assert!(cluster.fails("kubus volume restore manual --overwrite").contains("--into"));
+    cluster.run("kubus volume restore manual --into copy");
+    assert_eq!(output_of(&cluster, &pod_with_volume("copy", "cat /v/photo", claimed("copy"), json!({}))), "pixels");
 
     cluster.run("kubus annotate pod live kubus.io/backup-before=false");
     assert!(cluster.fails("kubus backup upload").contains("lacks the claim default/live"));

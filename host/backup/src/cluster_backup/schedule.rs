@@ -72,10 +72,11 @@ pub fn need(job: &Job, offsite: &Offsite, max_age: Duration) -> anyhow::Result<N
         return Ok(Need::Satisfied(backup.time));
     }
     if offsite.has_volumes() && (recent.is_some() || record.restored_from.is_some()) {
-        let survey = Survey::take(&job.admin)?;
+        let survey = Survey::take(&job.admin)?.with_hand_made(&job.admin)?;
         let is_in_bucket = |name: &str| all.iter().any(|backup| backup.name() == name);
-        let waiting =
-            survey.missing().filter(|volume| volume.has_claim() && volume.last_backup().is_some_and(is_in_bucket));
+        // No restore of the cluster brings a hand-made volume back.
+        let restorable = survey.missing().filter(|volume| volume.hand_made.is_none());
+        let waiting = restorable.filter(|volume| volume.has_claim() && volume.last_backup().is_some_and(is_in_bucket));
         let waiting: Vec<String> = waiting.map(|volume| volume.claim()).collect();
         if record.restored_from.is_some() && !waiting.is_empty() {
             let warning = format!(

@@ -10,6 +10,7 @@ pub const NOT_ONE_TIME: &str = "BackupNotPointInTime";
 pub fn changed_while_read(volume: &LocalVolume) -> String {
     let (namespace, claim) = volume.claim_key();
     let remedy = match volume.annotation(FORMAT).and_then(Format::from_name) {
+        None if volume.hand_made.is_some() => "copy it into a claim of the default class".to_owned(),
         None => format!("run `kubus volume convert {claim} -n {namespace}`"),
         Some(Format::Block) => "move it to a node that keeps its local volumes on XFS or Btrfs".to_owned(),
         Some(_) => "clone it into a class with Btrfs, such as the default one".to_owned(),

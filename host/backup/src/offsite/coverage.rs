@@ -1,6 +1,7 @@
 //! Names the claims that have no off-site copy. These are notices and not problems, since a cluster may be a trial, or
 //! have another backup tool. Pure.
 
+use super::hand_made;
 use super::local_volume::{are_bound, location, volume_name_of};
 use super::restic::Policy;
 use super::volume_ledger::Entries;
@@ -48,7 +49,7 @@ impl Coverage {
             }
             let name = format!("{}/{}", claim.namespace(), claim.name());
             let has_backup = entries.get(volume.name()).and_then(VolumeEntry::restorable_backup).is_some();
-            if location(volume).is_none() {
+            if location(volume).is_none() && hand_made::path(volume).is_none() {
                 foreign.push(name);
             } else if !(has_backup && matches!(self, Self::Volumes)) {
                 local.push(name);
@@ -100,8 +101,11 @@ mod tests {
     fn claims_without_an_offsite_copy_are_named_unless_they_are_excluded() {
         let mut unused = bound("unused", true, true);
         unused.1.metadata.annotations = Some([(CREATE_DIRECTORY.to_owned(), "empty".to_owned())].into());
+        let mut device = bound("device", false, true);
+        device.1.spec.get_or_insert_default().volume_mode = Some("Block".to_owned());
         let all = [
             unused,
+            device,
             bound("saved", true, true),
             bound("new", true, true),
             bound("cache", true, false),
@@ -112,13 +116,13 @@ mod tests {
         let saved = VolumeEntry { newest_backup: Some("b1".to_owned()), ..VolumeEntry::default() };
         let entries = Entries::from([("saved".to_owned(), saved)]);
         for (coverage, named, advice) in [
-            (Coverage::Nothing, ": shop/saved; shop/new", "--backup-bucket"),
-            (Coverage::Objects, ": shop/saved; shop/new", "--backup-volumes=true"),
-            (Coverage::Volumes, ": shop/new", "backup upload"),
+            (Coverage::Nothing, ": shop/saved; shop/new; shop/manual", "--backup-bucket"),
+            (Coverage::Objects, ": shop/saved; shop/new; shop/manual", "--backup-volumes=true"),
+            (Coverage::Volumes, ": shop/new; shop/manual", "backup upload"),
         ] {
             let lines = coverage.notices(&claims, &volumes, &entries);
             assert!(lines[0].ends_with(named) && lines[1].contains(advice), "{lines:?}");
-            assert!(lines[2].ends_with(": shop/manual"), "{lines:?}");
+            assert!(lines[2].ends_with(": shop/device"), "{lines:?}");
         }
         assert!(Coverage::Nothing.notices(&[], &volumes, &entries).is_empty());
     }

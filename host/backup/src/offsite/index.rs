@@ -118,7 +118,7 @@ pub fn publish(controller: &Admin, offsite: &Offsite, cluster: &str) -> anyhow::
         compare_with_bucket(record, &all, cluster);
     })?;
 
-    let survey = Survey::of_objects(controller)?;
+    let survey = Survey::of_objects(controller)?.with_hand_made(controller)?;
     let volumes: BTreeSet<&str> = survey.volumes.iter().map(LocalVolume::name).collect();
     let backups: BTreeSet<String> = all.iter().filter(|backup| backup.is_finished()).map(Backup::name).collect();
     volume_ledger::update(controller, |entries| compare_volumes_with_bucket(entries, &volumes, &backups))?;

@@ -30,6 +30,8 @@ pub struct LocalVolume {
     pub decoded: PersistentVolume,
     pub node: String,
     pub path: PathBuf,
+    /// Where a hand-made volume is. Its `path` is then only the name that backups know it by.
+    pub hand_made: Option<PathBuf>,
     /// What its claim asks of its backups. Only `Survey::take` reads that.
     pub policy: Policy,
     pub backups: VolumeEntry,
@@ -43,7 +45,15 @@ impl LocalVolume {
         let node = nodes.iter().find(|(_, node)| node.hostname == hostname).map_or(hostname, |(name, _)| name.as_str());
         let node = node.to_owned();
         let path = PathBuf::from(path);
-        Ok(Some(Self { object, decoded, node, path, policy: Policy::default(), backups: VolumeEntry::default() }))
+        Ok(Some(Self {
+            object,
+            decoded,
+            node,
+            path,
+            hand_made: None,
+            policy: Policy::default(),
+            backups: VolumeEntry::default(),
+        }))
     }
 
     /// Like [`Self::decode`], but only warns of an object that does not decode.
@@ -56,7 +66,15 @@ impl LocalVolume {
     pub fn example(object: Value, node: &str, path: &str) -> Self {
         let decoded = serde_json::from_value(object.clone()).expect("a PersistentVolume");
         let policy = Policy::default();
-        Self { object, decoded, node: node.to_owned(), path: path.into(), policy, backups: VolumeEntry::default() }
+        Self {
+            object,
+            decoded,
+            node: node.to_owned(),
+            path: path.into(),
+            hand_made: None,
+            policy,
+            backups: VolumeEntry::default(),
+        }
     }
 
     pub fn name(&self) -> &str {

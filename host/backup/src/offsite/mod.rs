@@ -6,6 +6,7 @@ pub mod attempt;
 pub mod catalog;
 pub mod copies;
 mod coverage;
+mod hand_made;
 mod health;
 mod images;
 pub mod index;

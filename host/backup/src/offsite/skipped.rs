@@ -1,24 +1,28 @@
 //! Reports the claims with data that a backup leaves out.
 
-use super::local_volume::{annotate, are_bound, location, warn_claim};
+use super::hand_made;
+use super::local_volume::{annotate, are_bound, location, path_of, warn_claim};
 use super::restic::{ENABLED, Policy};
+use super::survey::Survey;
 use super::upload::Uploader;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kubus_client::HasMetadata;
 
-const FOREIGN: &str = "Kubus backs up only the volumes of kubus.io/local-path; back it up with another tool, and annotate \
-    the claim with kubus.io/backup=false";
+const FOREIGN: &str = "Kubus backs up no NFS or CSI volume, and no hand-made block volume; back it up with another tool, and \
+    annotate the claim with kubus.io/backup=false";
+const UNPINNED: &str = "its PersistentVolume does not name one node; give that a nodeAffinity, or annotate the claim with \
+    kubus.io/backup=false";
 
 #[derive(Debug, Default)]
 pub struct Skipped {
     /// As `NAMESPACE/NAME`.
     pub claims: Vec<String>,
-    /// Those that ask for a backup, and so make it partial.
+    /// Those that ask for a backup or are on a node's disk, and so make it partial.
     pub gaps: Vec<String>,
 }
 
 impl Skipped {
-    pub fn report(uploader: &Uploader<'_>) -> anyhow::Result<Self> {
+    pub fn report(uploader: &Uploader<'_>, survey: &Survey) -> anyhow::Result<Self> {
         let claims = uploader.admin.all::<PersistentVolumeClaim>().list()?;
         let volumes = uploader.admin.all::<PersistentVolume>().list()?;
         let mut skipped = Self::default();
@@ -33,14 +37,18 @@ impl Skipped {
             }
             if is_excluded {
                 uploader.attempt.note(format!("Skipped {name}: its annotation kubus.io/backup is false"));
-            } else if is_local {
+            } else if is_local || survey.volumes.iter().any(|included| included.name() == volume.name()) {
                 continue;
             } else {
                 let is_deleted = volume.metadata.deletion_timestamp.is_some();
-                let cause = if is_deleted { "its PersistentVolume is being deleted; clone the claim" } else { FOREIGN };
+                let cause = match hand_made::path(volume) {
+                    _ if is_deleted => "its PersistentVolume is being deleted; clone the claim",
+                    Some(_) => UNPINNED,
+                    None => FOREIGN,
+                };
                 uploader.attempt.note(format!("Warning: skipped {name}: {cause}"));
                 warn_claim(uploader.controller, volume, "BackupSkipped", cause);
-                if Policy::is_requested(&claim.metadata) {
+                if Policy::is_requested(&claim.metadata) || (path_of(volume).is_some() && !is_deleted) {
                     skipped.gaps.push(format!("the claim {name}: {cause}"));
                 }
             }

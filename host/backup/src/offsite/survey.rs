@@ -87,6 +87,8 @@ pub struct Survey {
     pub listings: BTreeMap<String, Listing>,
     /// The store's revision.
     pub revision: u64,
+    /// Whether `volumes` includes the hand-made ones.
+    pub has_hand_made: bool,
 }
 
 impl Survey {
@@ -221,6 +223,8 @@ impl Survey {
     pub fn presence(&self, volume: &LocalVolume) -> Presence {
         match self.listings.get(&volume.node) {
             None => Presence::Unreachable,
+            // Only reading it shows whether it is there.
+            Some(_) if volume.hand_made.is_some() => Presence::Present,
             Some(listing) if listing.names.contains(volume.directory()) => Presence::Present,
             Some(_) => Presence::Lost,
         }

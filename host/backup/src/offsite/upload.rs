@@ -72,9 +72,13 @@ impl<'a> Uploader<'a> {
         let partial = if loaded.has_new { None } else { partial };
         // After the objects, so that it has every volume that they have.
         let survey = if self.offsite.has_volumes() {
-            Survey::when_responding(self.admin, Survey::take, Survey::required_nodes)?
+            Survey::when_responding(
+                self.admin,
+                |admin| Survey::take(admin)?.with_hand_made(admin),
+                Survey::required_nodes,
+            )?
         } else {
-            Survey::of_objects(self.admin)?
+            Survey::of_objects(self.admin)?.with_hand_made(self.admin)?
         };
         let mut manifest = Manifest {
             format: manifest::FORMAT,
@@ -84,7 +88,7 @@ impl<'a> Uploader<'a> {
             images: loaded.stored,
             ..Manifest::default()
         };
-        let skipped = if self.offsite.has_volumes() { Skipped::report(self)? } else { Skipped::default() };
+        let skipped = if self.offsite.has_volumes() { Skipped::report(self, &survey)? } else { Skipped::default() };
         let incremental = self.offsite.has_volumes().then(|| Incremental::new(self, &key, earlier));
         let is_lacking =
             |volume: &LocalVolume| matches!(&incremental, Some(Ok(incremental)) if incremental.is_lacking(volume));

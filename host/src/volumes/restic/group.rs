@@ -6,10 +6,10 @@
 use super::conversation::{ControlPlane, read, write};
 use super::host::{BackupRequest, read_view};
 use crate::config::spec::ClusterSpec;
-use crate::volumes::archive::{data_directory, volume};
+use crate::volumes::archive::{data_directory, directory, volume};
 use crate::{Home, pipe};
 use anyhow::ensure;
-use kubus_volumes::{Capture, Users, View};
+use kubus_volumes::{Capture, Disks, Users, View, Volume};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::io::{Read, Write};
@@ -48,12 +48,15 @@ pub fn back_up(
     let ((), body) = read(input)?;
     let requests: Vec<BackupRequest> = serde_json::from_slice(&body)?;
     ensure!(requests.is_sorted_by(|left, right| left.directory < right.directory), "the volumes are not in order");
-    let volumes = requests.iter().map(|request| volume(spec, home, node, &request.directory));
+    let volumes = requests.iter().map(|request| match &request.path {
+        Some(path) => Ok(Volume::hand_made(&directory(spec, home, node)?, path)),
+        None => volume(spec, home, node, &request.directory),
+    });
     let volumes = volumes.collect::<anyhow::Result<Vec<_>>>()?;
 
     let _waiting = pipe::waiting();
     let users = Users::new(&data_directory(spec, home, node));
-    let capture = Capture::take(&volumes, &users)?;
+    let capture = Capture::take(&volumes, &users, &Disks::of_node(&data_directory(spec, home, node)))?;
     // A last pass would put a volume at a later moment than the others.
     let pausable = (volumes.len() == 1).then_some(&users);
     let captured = Captured {

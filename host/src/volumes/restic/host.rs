@@ -27,6 +27,9 @@ pub struct BackupRequest {
     pub password: String,
     /// The snapshot whose unchanged files need not be read again.
     pub parent: Option<String>,
+    /// Where a hand-made volume is. A host of release 0.6.0 ignores it, and fails for lack of `directory`.
+    #[serde(default)]
+    pub path: Option<PathBuf>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

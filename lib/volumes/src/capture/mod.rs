@@ -9,8 +9,10 @@ pub use changes::Changes;
 pub use last_pass::LastPass;
 pub use write_watch::WriteWatch;
 
+use crate::disks::Disks;
 use crate::staging::lock;
 use crate::users::Users;
+use crate::view::hand_made::{self, Mount};
 use crate::view::{Subvolume, View};
 use crate::volume::Volume;
 use pause::{Freezer, PAUSE_TIMEOUT, Pause};
@@ -36,6 +38,8 @@ pub struct Capture {
     pub has_thawed: bool,
     /// The views have every write to the files that last changed before this time.
     pub since: SystemTime,
+    /// The views of hand-made volumes need these.
+    _mounts: Vec<Mount>,
 }
 
 /// A volume after the slow steps, which need no pause.
@@ -46,14 +50,18 @@ enum Prepared<'a> {
 }
 
 impl<'a> Prepared<'a> {
-    fn new(volume: &'a Volume, has_thawed: &mut bool) -> io::Result<Self> {
-        if let Some(image) = volume.btrfs_image() {
+    fn new(volume: &'a Volume, has_thawed: &mut bool, mounts: &mut Vec<Mount>, disks: &Disks) -> io::Result<Self> {
+        if !volume.is_hand_made()
+            && let Some(image) = volume.btrfs_image()
+        {
             let subvolume = Subvolume::mount(volume, &image, lock(volume.directory())?)?;
             *has_thawed |= subvolume.thaw();
             subvolume.prepare()?;
             return Ok(Self::Subvolume(subvolume));
         }
-        let view = View::open(volume, true)?;
+        let (view, mount) =
+            if volume.is_hand_made() { hand_made::open(volume, disks)? } else { (View::open(volume, true)?, None) };
+        mounts.extend(mount);
         if view.is_block() && view.is_stable() {
             return Ok(Self::Reflink(volume));
         }
@@ -76,11 +84,13 @@ impl<'a> Prepared<'a> {
 impl Capture {
     /// `volumes` must be distinct and sorted by their directories, because it holds their locks at once.
     /// The views are prepared for restic, which opens files by their paths and trusts their times.
-    pub fn take(volumes: &[Volume], users: &Users) -> io::Result<Self> {
+    pub fn take(volumes: &[Volume], users: &Users, disks: &Disks) -> io::Result<Self> {
         let mut has_thawed = false;
         for _ in 0..ATTEMPTS {
             let since = SystemTime::now() - KERNEL_TICK;
-            let prepared: Vec<_> = volumes.iter().map(|volume| Prepared::new(volume, &mut has_thawed)).collect();
+            let mut mounts = Vec::new();
+            let prepared: Vec<_> =
+                volumes.iter().map(|volume| Prepared::new(volume, &mut has_thawed, &mut mounts, disks)).collect();
             let snapshots = prepared.iter().flatten().filter(|volume| !matches!(volume, Prepared::Open(_))).count();
             let writers = || if snapshots > 1 { pods_of(volumes, users) } else { BTreeSet::new() };
             let pods = writers();
@@ -93,7 +103,7 @@ impl Capture {
             let has_held = pause.as_ref().is_none_or(Pause::holds) && writers().is_subset(&pods);
             let pause = pause.map(drop).map(|()| start.elapsed());
             if has_held {
-                return Ok(Self { views, is_simultaneous, pause, has_thawed, since });
+                return Ok(Self { views, is_simultaneous, pause, has_thawed, since, _mounts: mounts });
             }
         }
         Err(io::Error::other(format!(

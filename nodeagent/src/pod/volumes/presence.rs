@@ -23,8 +23,6 @@ use std::path::{Path, PathBuf};
 const UNUSED: &str = "unused";
 /// Its value after `kubus volume start-empty`.
 const EMPTY: &str = "empty";
-/// The record of the volumes' disks in the agent's data directory.
-const DISKS: &str = "volume-disks";
 
 /// What takes the place of a missing directory.
 #[derive(Debug, PartialEq, Eq)]
@@ -66,7 +64,7 @@ fn has_started(pod: &Pod) -> bool {
 pub async fn establish(context: &Context, pod: &Pod, claimed: &Claimed, path: &Path) -> Result<(), Cause> {
     let Some(volume) = &claimed.volume else { return Ok(()) };
     let is_marked_unused = annotation(&volume.metadata, CREATE_DIRECTORY).is_some();
-    let disks = Disks::at(context.node.data_dir.join(DISKS));
+    let disks = Disks::of_node(&context.node.data_dir);
     let missing_disk = if is_bare(path) { disks.missing(path)? } else { None };
     let lost =
         async { Cause::Lost(lost_message(context, &claimed.claim, volume, path, missing_disk.as_deref()).await) };
@@ -139,6 +137,10 @@ async fn lost_message(
         _ if let Some(standby) = standby => (
             format!("its standby {standby} has a copy"),
             format!("kubus volume adopt {name} -n {namespace} --node {standby}"),
+        ),
+        Some(backup) if !volume.metadata.finalizers.iter().flatten().any(|name| name == LOCAL_FINALIZER) => (
+            format!("the newest backup with it is {backup}"),
+            format!("kubus volume restore {name} -n {namespace} --into {name}-restored"),
         ),
         Some(backup) => (
             format!("the newest backup with it is {backup}"),

@@ -174,6 +174,7 @@ impl<'a> Incremental<'a> {
             directory: volume.directory().to_owned(),
             password,
             parent: last.map(|snapshot| snapshot.id.clone()),
+            path: volume.hand_made.clone(),
         };
         let repository = Repository::new(self.uploader.admin, &self.uploader.bucket, &name, Access::Append, progress);
         Ok(Member { volume, request, repository, report: Err("it was not read".to_owned()) })

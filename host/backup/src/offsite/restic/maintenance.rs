@@ -53,7 +53,7 @@ pub fn maintain(uploader: &Uploader<'_>, depth: Depth) -> anyhow::Result<()> {
     let key = signing::signing_key(controller)?;
     let objects = bucket.list()?;
     // After the listing, so that it has the volume of every listed repository.
-    let mut survey = Survey::of_objects(admin)?;
+    let mut survey = Survey::of_objects(admin)?.with_hand_made(admin)?;
     survey.read_policies(admin)?;
     let current: BTreeMap<String, &LocalVolume> =
         survey.volumes.iter().map(|volume| (repository_of(&spec.id, &key, volume), volume)).collect();

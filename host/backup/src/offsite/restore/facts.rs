@@ -38,6 +38,9 @@ pub fn has_data(survey: &Survey, volume: &LocalVolume) -> bool {
 /// Reads the objects and one node's directories again. A whole survey would wait for every host that is down.
 pub fn refresh(admin: &Admin, earlier: &Survey, node: &str) -> anyhow::Result<Survey> {
     let mut survey = Survey::of_objects(admin)?;
+    if earlier.has_hand_made {
+        survey = survey.with_hand_made(admin)?;
+    }
     survey.hosts.clone_from(&earlier.hosts);
     survey.listings.clone_from(&earlier.listings);
     if let (Some(host), Some(listing)) = (earlier.host_of(node), survey.listings.get_mut(node)) {

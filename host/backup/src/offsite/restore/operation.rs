@@ -49,7 +49,8 @@ pub fn execute(run: &Run<'_>) -> anyhow::Result<()> {
     let has_bucket = ClusterSpec::existing(&run.job.admin.home)?.offsite.is_some();
     ensure!(has_bucket, "the cluster has no backup bucket; set one with: kubus up --backup-bucket URL");
     let needed = |survey: &Survey| run.nodes(survey, spec.to_node.as_ref());
-    let mut survey = Survey::when_responding(&run.job.admin, copies::survey, needed)?;
+    let mut survey =
+        Survey::when_responding(&run.job.admin, |admin| copies::survey(admin)?.with_hand_made(admin), needed)?;
     // Each round saves a later step, or ends the restore.
     loop {
         run.job.check()?;
@@ -94,6 +95,11 @@ fn decide<'a>(
     survey: &'a Survey,
 ) -> anyhow::Result<(&'a LocalVolume, Facts, Action)> {
     let volume = run.volumes(survey)?.pop().context("the operation names no claim")?;
+    ensure!(
+        volume.hand_made.is_none() || spec.into.is_some(),
+        "{} has a hand-made PersistentVolume, whose path no restore writes to; restore it as a new claim with --into NAME",
+        volume.claim()
+    );
     if spec.lost_node.is_some() || spec.to_node.as_ref().is_some_and(|node| *node != volume.node) {
         rights::check_volume(run, volume.name())?;
     }
