@@ -48,12 +48,13 @@ pub(crate) fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -
     unwanted.into_iter().for_each(|name| drop(headers.remove(name)));
 }
 
-/// Removes the headers that a CGI-style server would take for `HTTP_PROXY` or for a forwarding header. Like
-/// ingress-nginx, an Ingress passes no name with an underscore.
-pub(crate) fn drop_ambiguous(headers: &mut HeaderMap, is_ingress: bool) {
-    let is_forwarding = |name: String| name.starts_with("x-forwarded-") || name == "x-real-ip";
+/// Removes the headers that a CGI-style server would take for `HTTP_PROXY` or for one that the proxy sets. Like
+/// ingress-nginx, an Ingress by default `drops_underscores` in any name.
+pub(crate) fn drop_ambiguous(headers: &mut HeaderMap, drops_underscores: bool) {
+    let is_reserved =
+        |name: String| name.starts_with("x-forwarded-") || name.starts_with("ssl-client-") || name == "x-real-ip";
     remove_where(headers, |name| {
-        name == "proxy" || name.contains('_') && (is_ingress || is_forwarding(name.replace('_', "-")))
+        name == "proxy" || name.contains('_') && (drops_underscores || is_reserved(name.replace('_', "-")))
     });
 }
 
@@ -169,6 +170,15 @@ mod tests {
             let mut all = headers(&lengths.iter().map(|length| ("content-length", *length)).collect::<Vec<_>>());
             normalize_length(&mut all, StatusCode::from_u16(status).expect("a status"));
             assert_eq!(text(&all).concat().replace("content-length: ", ""), expected);
+        }
+    }
+
+    #[test]
+    fn passed_underscores_forge_no_header_of_the_proxy() {
+        for (drops_underscores, expected) in [(true, ""), (false, "api_key: 1")] {
+            let mut all = headers(&[("api_key", "1"), ("x_real_ip", "1"), ("ssl_client_verify", "1"), ("proxy", "1")]);
+            drop_ambiguous(&mut all, drops_underscores);
+            assert_eq!(text(&all).concat(), expected);
         }
     }
 

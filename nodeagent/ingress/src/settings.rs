@@ -1,6 +1,6 @@
 //! The settings that every route has. Optional behaviour is in `filters`. No I/O.
 
-use kubus_proto::ingress_annotations::Annotations;
+use kubus_proto::ingress_annotations::{Annotations, Hsts};
 use std::time::Duration;
 
 /// The default of `proxy-read-timeout`.
@@ -49,11 +49,21 @@ pub struct Settings {
     /// How long to wait for the response headers. The timer restarts whenever the backend takes part of the request
     /// body.
     pub answer_limit: Duration,
+    /// The `Strict-Transport-Security` of an Ingress's HTTPS responses.
+    pub hsts: Hsts,
+    /// Whether an Ingress's pods get request headers with an underscore in their name.
+    pub passes_underscores: bool,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { to_tls: TlsRedirect::Never, speech: None, answer_limit: Duration::from_secs(DEFAULT_READ_TIMEOUT_S) }
+        Self {
+            to_tls: TlsRedirect::Never,
+            speech: None,
+            answer_limit: Duration::from_secs(DEFAULT_READ_TIMEOUT_S),
+            hsts: Hsts::Default,
+            passes_underscores: false,
+        }
     }
 }
 
@@ -73,6 +83,8 @@ impl Settings {
             to_tls,
             speech,
             answer_limit: Duration::from_secs(backend.read_timeout_s.unwrap_or(DEFAULT_READ_TIMEOUT_S)),
+            hsts: routing.hsts.clone(),
+            passes_underscores: backend.passes_underscores,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Effect::{BlocksHosts, BlocksPaths, Ignored};
 use super::reader::{Reader, is_token, list};
-use super::{Cause, FORWARD_AUTH, Template};
+use super::{Cause, FORWARD_AUTH, PASS_AUTHORIZATION, Template};
 use crate::selector::is_dns_subdomain;
 use ipnet::IpNet;
 use std::net::IpAddr;
@@ -36,6 +36,8 @@ pub struct BasicAuth {
     pub is_map: bool,
     /// The realm of the challenge.
     pub realm: String,
+    /// Whether the pods get the `Authorization` header.
+    pub is_passed: bool,
 }
 
 /// Authentication by a subrequest.
@@ -129,10 +131,15 @@ impl Access {
 impl BasicAuth {
     fn read(reader: &mut Reader<'_>) -> Option<Self> {
         let key = reader.key("auth-type");
+        let pass_key = reader.key(PASS_AUTHORIZATION);
+        let is_passed = reader.flag(PASS_AUTHORIZATION, Ignored) == Some(true);
         let is_basic = reader.take("auth-type", BlocksPaths, "basic", |text| (text == "basic").then_some(()));
         let Some(key) = key.filter(|_| is_basic.is_some()) else {
             reader.orphans(&["auth-secret"], BlocksPaths, "auth-type");
             reader.orphans(&["auth-realm"], Ignored, "auth-type");
+            if is_passed && let Some(key) = pass_key {
+                reader.report(key, Ignored, Cause::Needs("auth-type"));
+            }
             return None;
         };
         if reader.key("auth-secret").is_none() {
@@ -141,7 +148,7 @@ impl BasicAuth {
         let is_map = |text: &str| matches!(text, "auth-file" | "auth-map").then_some(text == "auth-map");
         let is_map = reader.take("auth-secret-type", BlocksPaths, "auth-file or auth-map", is_map) == Some(true);
         let realm = reader.text("auth-realm", Ignored).unwrap_or_default();
-        Some(Self { secret: reader.secret("auth-secret", BlocksPaths)?, is_map, realm })
+        Some(Self { secret: reader.secret("auth-secret", BlocksPaths)?, is_map, realm, is_passed })
     }
 }
 

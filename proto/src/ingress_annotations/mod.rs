@@ -10,7 +10,7 @@ mod template;
 mod traffic;
 
 pub use access::{Access, BasicAuth, ClientCertificate, ExternalAuth, Verification};
-pub use routing::{Backend, Canary, HeaderValueMatch, Protocol, Routing};
+pub use routing::{Backend, Canary, HeaderValueMatch, Hsts, Protocol, Routing};
 pub use template::{Part, Template, Variable};
 pub use traffic::{Affinity, Cors, Limits};
 
@@ -23,8 +23,14 @@ pub const PREFIX: &str = "nginx.ingress.kubernetes.io/";
 pub const FORWARD_AUTH: &str = "kubus.io/forward-auth";
 /// Works like Traefik's `stripPrefix`. Unlike `rewrite-target`, it keeps the escapes of the rest of the path.
 pub const STRIP_PREFIX: &str = "kubus.io/strip-prefix";
+/// The `Strict-Transport-Security` of HTTPS responses, or `false` to add none.
+pub const HSTS: &str = "kubus.io/hsts";
+/// Lets the pods have the `Authorization` header after basic authentication.
+pub const PASS_AUTHORIZATION: &str = "kubus.io/pass-authorization";
+/// Lets the pods have request headers with an underscore in their name.
+pub const PASS_UNDERSCORES: &str = "kubus.io/pass-underscore-headers";
 /// The keys for what ingress-nginx lacks.
-const OWN_KEYS: [&str; 2] = [FORWARD_AUTH, STRIP_PREFIX];
+const OWN_KEYS: [&str; 5] = [FORWARD_AUTH, STRIP_PREFIX, HSTS, PASS_AUTHORIZATION, PASS_UNDERSCORES];
 
 /// What the controller does about an annotation that it cannot honour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -184,6 +190,10 @@ mod tests {
             ("auth-url=http://auth/ & auth-snippet=x", Some(BlocksPaths)),
             ("auth-url=http://auth/ & kubus.io/forward-auth=true", None),
             ("kubus.io/forward-auth=true", Some(BlocksPaths)),
+            ("kubus.io/hsts=max-age=60; preload & kubus.io/pass-underscore-headers=true", None),
+            ("kubus.io/hsts=a year", Some(Ignored)),
+            ("auth-type=basic & auth-secret=users & kubus.io/pass-authorization=true", None),
+            ("kubus.io/pass-authorization=true", Some(Ignored)),
             ("kubus.io/strip-prefix=/api", None),
             ("kubus.io/strip-prefix=api", Some(BlocksPaths)),
             ("kubus.io/strip-prefix=/api & rewrite-target=/", Some(BlocksPaths)),

@@ -2,8 +2,8 @@
 
 use super::Effect::{BlocksPaths, Ignored};
 use super::foreign::foreign_https_only;
-use super::reader::{Reader, is_pattern};
-use super::{Cause, STRIP_PREFIX, Template};
+use super::reader::{Reader, is_line, is_pattern};
+use super::{Cause, HSTS, PASS_UNDERSCORES, STRIP_PREFIX, Template};
 use crate::selector::is_dns_subdomain;
 
 const URL: &str = "a path or an HTTP URL, with supported variables only";
@@ -32,6 +32,34 @@ pub struct Routing {
     pub app_root: Option<Template>,
     /// Whether the host's name with or without `www.` is redirected to it.
     pub redirects_www: bool,
+    /// What HTTPS responses tell browsers about HTTP.
+    pub hsts: Hsts,
+}
+
+/// The `Strict-Transport-Security` header of HTTPS responses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Hsts {
+    /// That of ingress-nginx, unless the pod sends one.
+    #[default]
+    Default,
+    /// Only the pod's.
+    Off,
+    /// This value, in place of the pod's.
+    Header(String),
+}
+
+impl Hsts {
+    fn read(reader: &mut Reader<'_>) -> Self {
+        if reader.key(HSTS).is_none() {
+            return Self::Default;
+        }
+        let value = reader.take(HSTS, Ignored, "false, or a header's value such as max-age=31536000", |text| {
+            let is_header = text.is_ascii() && is_line(text) && text.to_ascii_lowercase().contains("max-age=");
+            if text == "false" { Some(Self::Off) } else { is_header.then(|| Self::Header(text.to_owned())) }
+        });
+        // Browsers keep the default for a year, so a mistake must not fall back to it.
+        value.unwrap_or(Self::Off)
+    }
 }
 
 impl Routing {
@@ -71,6 +99,7 @@ impl Routing {
                 Template::read(text).filter(|_| text.starts_with('/') && text != "/")
             }),
             redirects_www: reader.flag("from-to-www-redirect", Ignored) == Some(true),
+            hsts: Hsts::read(reader),
         }
     }
 }
@@ -112,6 +141,8 @@ pub struct Backend {
     pub name: Option<String>,
     /// Whether that name is sent in the handshake.
     pub sends_name: bool,
+    /// Whether they get request headers with an underscore in their name.
+    pub passes_underscores: bool,
 }
 
 impl Backend {
@@ -129,6 +160,7 @@ impl Backend {
                 let name = text.rsplit_once(':').filter(has_port).map_or(text, |(name, _)| name);
                 is_dns_subdomain(&name.to_ascii_lowercase()).then(|| text.to_owned())
             }),
+            passes_underscores: reader.flag(PASS_UNDERSCORES, Ignored) == Some(true),
             ..Self::default()
         };
         if !protocol.is_some_and(|protocol| protocol.is_tls) {

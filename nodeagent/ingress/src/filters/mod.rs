@@ -177,7 +177,7 @@ pub struct Exchange<'a> {
     pub response_edits: Vec<Arc<HeaderEdits>>,
     /// When the response must have ended.
     pub deadline: Option<Instant>,
-    /// Whether it is an HTTPS request for an Ingress.
+    /// Whether the response gets the default `Strict-Transport-Security`.
     pub wants_hsts: bool,
 }
 

@@ -115,7 +115,8 @@ impl Proxy {
 
     /// Runs the filters that change the request.
     fn edit(&self, exchange: &mut Exchange<'_>, route: &Route, filters: &Filters) -> Result<(), Reply> {
-        if filters.access.as_ref().is_some_and(|access| access.settings.basic.is_some()) {
+        let basic = filters.access.as_ref().and_then(|access| access.settings.basic.as_ref());
+        if basic.is_some_and(|basic| !basic.is_passed) {
             exchange.head.headers.remove(header::AUTHORIZATION);
         }
         if let Some(host) = &filters.host {

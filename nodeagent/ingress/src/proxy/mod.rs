@@ -6,6 +6,7 @@ mod deadline;
 mod external;
 mod filtered;
 mod front;
+mod hsts;
 mod mirror;
 mod pool;
 mod recorded;
@@ -65,8 +66,6 @@ const HEADERS_LIMIT: usize = 500;
 const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of all request bodies that are kept for retries and mirrors.
 const BUFFERED_LIMIT_BYTES: usize = 64 << 20;
-/// The default `Strict-Transport-Security` of ingress-nginx: one year.
-const HSTS: &str = "max-age=31536000; includeSubDomains";
 /// Interval of HTTP/2 pings on backend connections.
 pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -251,10 +250,7 @@ impl Proxy {
             Err(reply) => local_response(record, reply),
         };
         response.headers_mut().entry(header::SERVER).or_insert(HeaderValue::from_static("kubus"));
-        if exchange.wants_hsts {
-            // A pod's own header stays, since nothing else can turn it off.
-            response.headers_mut().entry(header::STRICT_TRANSPORT_SECURITY).or_insert(HeaderValue::from_static(HSTS));
-        }
+        hsts::add_default(&exchange, response.headers_mut());
         exchange.finish(response.headers_mut());
         response
     }
@@ -303,11 +299,7 @@ impl Proxy {
         let visitor = exchange.visitor;
         let redirects =
             self.inner.front.redirects(&table, exchange, found.ok().map(|found| &**found.rule), self.inner.tls_port);
-        exchange.wants_hsts = visitor.is_tls
-            && match &found {
-                Ok(found) => found.rule.conditions.is_none(),
-                Err(_) => exchange.connection.serves_ingresses && table.certificate(exchange.host).is_some(),
-            };
+        hsts::choose(&table, found.ok().map(|found| &**found.rule), exchange);
         let is_misdirected = || name.is_some_and(|name| table.is_misdirected(&exchange.query(), name));
         let found = found.map_err(|miss| match miss {
             Miss::NotFound if redirects => self.redirect_to_https(exchange),
@@ -326,7 +318,8 @@ impl Proxy {
         // In an h2c tunnel, a client could request any path of the pod, past the other rules' access control.
         let is_tunnel = |name: &HeaderValue| String::from_utf8_lossy(name.as_bytes()).to_lowercase().contains("h2c");
         let protocol = headers::strip(request_headers).filter(|name| !is_tunnel(name));
-        headers::drop_ambiguous(request_headers, found.rule.conditions.is_none());
+        let drops_underscores = found.rule.conditions.is_none() && !found.rule.route.settings.passes_underscores;
+        headers::drop_ambiguous(request_headers, drops_underscores);
         let forwarded = visitor.is_proxied.then(|| Forwarding::new(visitor.address, visitor.port, visitor.is_tls));
         forwarded.as_ref().unwrap_or(&exchange.connection.forwarding).apply(request_headers, exchange.authority);
         if let Some(protocol) = protocol {

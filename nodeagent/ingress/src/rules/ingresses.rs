@@ -10,7 +10,7 @@ use http::StatusCode;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend, IngressSpec};
 use kubus_api::acme::DomainOwners;
 use kubus_proto::ingress::{DEFAULT_BACKEND_IGNORED, is_served};
-use kubus_proto::ingress_annotations::{Annotations, Effect, HeaderValueMatch, Part, Template};
+use kubus_proto::ingress_annotations::{Annotations, Effect, HeaderValueMatch, Hsts, Part, Template};
 use regex::bytes::Regex;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -156,6 +156,11 @@ impl Compiler<'_> {
             }
             if source.annotations.routing.allows_http {
                 self.compiled.table.anywhere.allowing_http.insert(source.key.clone());
+            }
+            if source.annotations.routing.hsts != Hsts::Default {
+                let certified = source.spec.tls.iter().flatten().flat_map(|entry| entry.hosts.iter().flatten());
+                let hosts = certified.map(|host| host.to_ascii_lowercase()).chain(source.named_hosts());
+                self.compiled.table.anywhere.own_hsts.extend(hosts.filter(|host| !source.is_refused(host)));
             }
         }
         self.add_certificates(&sources);

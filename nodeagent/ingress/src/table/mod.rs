@@ -83,6 +83,8 @@ pub struct Paths {
     pub(crate) owners: DomainOwners,
     pub(crate) served: HashMap<String, Arc<CertifiedKey>>,
     pub(crate) allowing_http: BTreeSet<Key>,
+    /// In [`Table::anywhere`] only: the names in the rules and TLS entries of the Ingresses without the default HSTS.
+    pub(crate) own_hsts: BTreeSet<String>,
 }
 
 /// How a path is compared.
@@ -181,6 +183,12 @@ impl Table {
     /// Finds the TLS Secret for a host.
     pub fn certificate(&self, host: &str) -> Option<&Key> {
         self.certificate_entry(host).map(|(_, secret)| secret)
+    }
+
+    /// Whether an Ingress of this host opts out of the default HSTS. One 404 with it would undo that for a year.
+    pub(crate) fn has_own_hsts(&self, host: &str) -> bool {
+        let wildcard = host.find('.').map(|dot| format!("*{}", &host[dot..])).unwrap_or_default();
+        [host, wildcard.as_str(), ""].into_iter().any(|name| self.anywhere.own_hsts.contains(name))
     }
 
     /// Whether a TLS entry has this host's name, or a wildcard for it.
