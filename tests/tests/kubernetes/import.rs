@@ -40,6 +40,7 @@ async fn imported_application_has_its_data_and_the_source_can_restart() {
     cluster.run(&import);
     assert_eq!(read("kubus -n shop"), data);
     assert!(cluster.run("kubus volume list -n shop").contains("data-db-0"));
+    assert!(cluster.run("kubus get pv -o yaml").contains("kubus.io/format: btrfs"));
     cluster.run("kubus exec db-0 -n shop -- touch newer");
     cluster.run(&import);
     assert!(read("kubus -n shop").contains("newer"));
@@ -96,4 +97,15 @@ async fn import_checks_the_images_first_and_copies_a_host_path_after_an_interrup
     let read = format!(r#"kubus -n shop {exec} 'stat -c "%a %u %g" a; cat a'"#);
     assert_eq!(cluster.wait_for(&read, TIMEOUT, |_| true), "640 70 71\ncat\n");
     cluster.wait_for("kubus get namespaces -o name", TIMEOUT, |names| !names.contains("kubus-import"));
+}
+
+#[test]
+fn default_namespace_is_imported_and_its_autoscaler_wakes_a_workload_from_zero() {
+    let cluster = Cluster::up(&["--runtime", "sim"]);
+    cluster.wait_for("kubus get endpointslice kubernetes", TIMEOUT, |_| true);
+    let export = cluster.manifest("export.yaml", include_str!("import_default.yaml"));
+    cluster.run(&format!("kubus import default -f {export}"));
+    assert!(!cluster.run("kubus get endpointslices -o yaml").contains("192.0.2.9"));
+    let replicas = "kubus get deployment worker -o jsonpath={.spec.replicas}";
+    cluster.wait_for(replicas, TIMEOUT, |count| count.trim() == "1");
 }

@@ -8,7 +8,7 @@ use super::{ImportArgs, certificates, completeness, title, traefik};
 use crate::mapping::Object;
 use crate::offsite::restore::namespace::Author;
 use crate::offsite::restore::namespace::marks::{RESTORED_FROM, RESTORING, STARTED};
-use crate::offsite::restore::namespace::objects::{Present, mark_namespace, return_owners, write};
+use crate::offsite::restore::namespace::objects::{Present, mark_namespace, return_autoscalers, return_owners, write};
 use crate::offsite::restore::namespace::step::{Action, Step};
 use crate::offsite::restore::namespace::target::{CLASSES, NAMESPACES, NODES, Target, VOLUMES, claims_path};
 use crate::offsite::survey::Survey;
@@ -181,6 +181,7 @@ pub fn finish<'a>(
         present.push(Present { collection, original: &claim.item.object, current, is_written: false });
     }
     present.extend(write_phases(author, plan, |phase| matches!(phase, Phase::Objects(_)))?);
+    return_autoscalers(author, &present)?;
     return_owners(author, &present)?;
     let webhooks = write_phases(author, plan, |phase| phase == Phase::Webhooks)?;
     return_owners(author, &webhooks)?;

@@ -1,6 +1,7 @@
 //! Turns a namespace's stored objects into ones that can be created again, under another name or in another cluster.
 //! Pure. It knows nothing of backups, so the objects may come from any Kubernetes.
 
+pub mod autoscaler;
 pub mod helm;
 pub mod hold;
 mod object;

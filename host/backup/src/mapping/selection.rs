@@ -24,7 +24,12 @@ pub fn omission(object: &Object) -> Option<Omission> {
         "Event" | "Lease" | "PodCertificateRequest" | "StorageVersionMigration" => true,
         // It has the CA of the source's API server.
         "ClusterTrustBundle" if object.json()["spec"]["signerName"] == "kubernetes.io/kube-apiserver-serving" => true,
-        "Service" | "Endpoints" if object.namespace() == "default" && object.name() == "kubernetes" => true,
+        // They lead to the source's API server, which writes them without an owner.
+        "Service" | "Endpoints" | "EndpointSlice"
+            if object.namespace() == "default" && object.name() == "kubernetes" =>
+        {
+            true
+        }
         CLAIM | "Pod" | "ReplicaSet" | "ControllerRevision" | "Job" | "Endpoints" | "EndpointSlice"
         | "ResourceClaim" => is_derived(object.json()),
         // An operator would create its other objects again too, but with new passwords for the old data.

@@ -118,3 +118,30 @@ fn every_built_in_workload_has_its_pod_spec_in_the_view() {
         assert_eq!(workload.pod_spec().and_then(|pod| pod.host_network), Some(true), "{}", row.kind);
     }
 }
+
+#[test]
+fn objects_of_the_api_servers_own_service_stay_behind() {
+    for (api_version, kind) in [("v1", "Service"), ("v1", "Endpoints"), ("discovery.k8s.io/v1", "EndpointSlice")] {
+        for (namespace, expected) in [("default", Some(Omission::Derived)), ("shop", None)] {
+            let metadata = json!({"name": "kubernetes", "namespace": namespace});
+            let object = Object::from(json!({"apiVersion": api_version, "kind": kind, "metadata": metadata}));
+            assert_eq!(omission(&object), expected, "{kind} in {namespace}");
+        }
+    }
+}
+
+#[test]
+fn autoscaler_gets_back_only_the_condition_that_it_scaled_to_zero() {
+    let with = |status: &str| {
+        let conditions = json!([{"type": "AbleToScale", "status": "True"}, {"type": "ScaledToZero", "status": status}]);
+        let fields = json!({"spec": {"maxReplicas": 1, "scaleTargetRef": {"kind": "Deployment", "name": "db"}},
+            "status": {"desiredReplicas": 0, "conditions": conditions}});
+        object("autoscaling/v2", "HorizontalPodAutoscaler", fields)
+    };
+    let patch = autoscaler::status_patch(&with("True")).expect("a patch");
+    assert_eq!(patch["status"]["conditions"], json!([{"type": "ScaledToZero", "status": "True"}]));
+    assert_eq!(autoscaler::status_patch(&with("False")), None);
+    for (kind, expected) in [("Deployment", true), ("StatefulSet", false)] {
+        assert_eq!(autoscaler::scales(&with("True"), &object("apps/v1", kind, json!({}))), expected);
+    }
+}

@@ -8,7 +8,7 @@ use super::step::{Action, Step};
 use super::target::{Author, MANAGER, NAMESPACES, Target, claims_path};
 use crate::mapping::owners::{self, Uids};
 use crate::mapping::selection::Stage;
-use crate::mapping::{Object, as_update, differs, hold, label};
+use crate::mapping::{Object, as_update, autoscaler, differs, hold, label};
 use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::authorization::v1::SelfSubjectAccessReview;
 use kubus_client::{HasMetadata, Patch, Unless};
@@ -73,9 +73,14 @@ pub fn check(author: &Author, plan: &Plan<'_>, target: &Target, args: &Namespace
     for step in plan.steps.iter().filter(|step| is_grant(&step.mapped)) {
         rights.insert(("list", step.mapped.group(), step.item.plural.as_str()));
     }
+    if plan.steps.iter().any(|step| autoscaler::scaled_to_zero(&step.item.object).is_some()) {
+        rights.insert(("patch", "autoscaling", "horizontalpodautoscalers/status"));
+    }
     for (verb, group, resource) in rights {
         let scope = if resource == "persistentvolumes" || verb == "list" { "" } else { namespace };
-        let attributes = json!({"verb": verb, "group": group, "resource": resource, "namespace": scope});
+        let (plural, subresource) = resource.split_once('/').unwrap_or((resource, ""));
+        let attributes =
+            json!({"verb": verb, "group": group, "resource": plural, "subresource": subresource, "namespace": scope});
         let review = json!({"spec": {"resourceAttributes": attributes}});
         let review = author.at::<SelfSubjectAccessReview>(REVIEWS).create(&review)?;
         if !review.status.is_some_and(|status| status.allowed) {
@@ -122,6 +127,13 @@ pub struct Present<'a> {
     pub is_written: bool,
 }
 
+impl Present<'_> {
+    /// Whether this run or an interrupted one has written it.
+    fn is_unfinished(&self) -> bool {
+        self.is_written || self.current.has_manager(MANAGER)
+    }
+}
+
 /// Runs when all claims have their data.
 pub fn restore(author: &Author, plan: &Plan<'_>, args: &NamespaceArgs) -> anyhow::Result<()> {
     let namespace = args.target();
@@ -160,6 +172,7 @@ pub fn restore(author: &Author, plan: &Plan<'_>, args: &NamespaceArgs) -> anyhow
         }
     }
     fail_with(&failures)?;
+    return_autoscalers(author, &present)?;
     progress.update("owners");
     return_owners(author, &present)?;
     progress.done(format!("Wrote {} object(s)", present.iter().filter(|object| object.is_written).count()));
@@ -200,15 +213,29 @@ fn execute(objects: &Objects<'_, Object>, step: &Step<'_>) -> anyhow::Result<Obj
     bail!("it keeps changing")
 }
 
+/// Lets autoscalers wake the workloads that they had scaled to zero. It precedes [`return_owners`], which marks objects as
+/// finished.
+pub fn return_autoscalers(author: &Author, present: &[Present<'_>]) -> anyhow::Result<()> {
+    for scaler in present {
+        let Some(patch) = autoscaler::status_patch(scaler.original) else { continue };
+        // An unchanged autoscaler may have woken the workload that is now at zero again.
+        let mut workloads = present.iter().filter(|other| autoscaler::scales(scaler.original, other.original));
+        if scaler.is_unfinished() || workloads.any(Present::is_unfinished) {
+            author
+                .at::<Object>(&scaler.collection)
+                .patch_status(scaler.current.name(), Patch::Merge(&patch))
+                .with_context(|| format!("cannot let {} scale its workload up from zero", label(scaler.original)))?;
+        }
+    }
+    Ok(())
+}
+
 /// Finishes the objects that this run or an interrupted one has written.
 pub fn return_owners(author: &Author, present: &[Present<'_>]) -> anyhow::Result<()> {
     let uid = |object: &Object| object.uid().to_owned();
     let uids: Uids = present.iter().map(|object| (uid(object.original), uid(&object.current))).collect();
     let mut failures = Vec::new();
-    for Present { collection, original, current, is_written } in present {
-        if !is_written && !current.has_manager(MANAGER) {
-            continue;
-        }
+    for Present { collection, original, current, .. } in present.iter().filter(|object| object.is_unfinished()) {
         let objects = author.writer(collection);
         let finish = || {
             let references = owners::references(original, &uids);
