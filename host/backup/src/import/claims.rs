@@ -13,12 +13,13 @@ use crate::offsite::restore::namespace::placement::{Place, Placement};
 use crate::offsite::restore::namespace::target::{CLASSES, NODES, Target, claims_path};
 use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{LimitRange, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{LimitRange, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Size;
 use kubus_client::HasMetadata;
 use kubus_proto::pod::is_finished;
 use kubus_proto::quantity::Quantity;
+use kubus_proto::sized_volumes::{Format, gives_thin, supports_thin};
 use kubus_proto::storage::HOSTNAME;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,6 +29,9 @@ use std::path::PathBuf;
 const REPLICA_LIMIT: i32 = 1000;
 /// The longest chain of owners from a pod to its workload.
 const OWNER_DEPTH_LIMIT: usize = 3;
+/// A thin volume gets at least this many times the size of its data. The source may never have enforced a size, and small files
+/// take more in a file system than in an archive.
+const ROOM_FACTOR: u64 = 2;
 
 #[derive(Debug)]
 pub enum Data {
@@ -289,7 +293,7 @@ impl<'a, 'b> ClaimPlanner<'a, 'b> {
         (claims, users)
     }
 
-    fn node_for(&self, claim: &Object, earlier: &str) -> Option<String> {
+    fn node_for(&self, claim: &Object, earlier: &str, wants_thin: bool) -> Option<String> {
         let (companions, users) = self.companions(claim);
         let shared = companions.iter().find_map(|other| self.nodes.get(&format!("{}/{other}", claim.namespace())));
         let rank = |node: &&Object| {
@@ -297,7 +301,8 @@ impl<'a, 'b> ClaimPlanner<'a, 'b> {
             // The replicas of a StatefulSet may have to be apart.
             let stem = full_name(claim).trim_end_matches(|letter: char| letter.is_ascii_digit()).to_owned();
             let siblings = here().filter(|(other, _)| other.starts_with(&stem)).count();
-            (users.iter().any(|user| !fits(user, node)), node.name() != earlier, siblings, here().count())
+            let lacks_thin = wants_thin && node.typed::<Node>().and_then(supports_thin) != Some(true);
+            (users.iter().any(|user| !fits(user, node)), lacks_thin, node.name() != earlier, siblings, here().count())
         };
         let best = self.target.list(NODES).filter(|node| self.placement.is_usable(node, earlier)).min_by_key(rank);
         shared.or(self.args.to_node.as_ref()).cloned().or(best.map(|node| node.name().to_owned()))
@@ -315,7 +320,10 @@ impl<'a, 'b> ClaimPlanner<'a, 'b> {
         let capacity = original.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
         let size = std::cmp::max_by_key(capacity, requested, |size| bytes(*size));
         let earlier = hostname(original).unwrap_or_default();
-        let node = self.node_for(claim, earlier).context("no node is ready for it; choose one with --to-node NODE")?;
+        let wants_thin = class.typed::<StorageClass>().is_some_and(|class| gives_thin(class, Format::Btrfs));
+        let node = self
+            .node_for(claim, earlier, wants_thin)
+            .context("no node is ready for it; choose one with --to-node NODE")?;
         let place = self.placement.place_on(&node, claim, class, bytes(size))?;
         self.nodes.insert(full_name(claim), node);
         let of_volume = original.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref());
@@ -326,6 +334,12 @@ impl<'a, 'b> ClaimPlanner<'a, 'b> {
             "persistentVolumeReclaimPolicy": policy, "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}});
         Ok((place, spec))
     }
+}
+
+/// The size that a thin volume of `capacity` bytes needs for an archive of `data` bytes, if that is larger.
+pub fn raised_size(capacity: u64, data: u64) -> Option<u64> {
+    let needed = Format::Btrfs.image_bytes(data.saturating_mul(ROOM_FACTOR));
+    (needed > capacity).then_some(needed)
 }
 
 fn bytes(size: Option<&Size>) -> u64 {
@@ -347,4 +361,26 @@ fn shared_volume(original: &Object, claim: &Object, class: &str) -> Object {
     volume["spec"]["storageClassName"] = json!(class);
     volume["spec"]["claimRef"] = json!({"namespace": claim.namespace(), "name": claim.name()});
     volume.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn imported_class_gives_thin_btrfs_volumes() {
+        let original = StorageClass { provisioner: "rancher.io/local-path".to_owned(), ..StorageClass::default() };
+        for original in [None, Some(&original)] {
+            let class = Object::from(local_class(original));
+            assert!(gives_thin(class.typed().expect("a class"), Format::Btrfs));
+        }
+    }
+
+    #[test]
+    fn size_is_raised_only_for_data_that_takes_more_than_half() {
+        const GIBIBYTE: u64 = 1 << 30;
+        assert_eq!(raised_size(GIBIBYTE, GIBIBYTE / 2), None);
+        assert_eq!(raised_size(GIBIBYTE, GIBIBYTE / 2 + 1), Some(GIBIBYTE + (1 << 20)));
+        assert_eq!(raised_size(GIBIBYTE, 5 * GIBIBYTE), Some(10 * GIBIBYTE));
+    }
 }

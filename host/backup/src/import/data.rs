@@ -1,6 +1,6 @@
 //! Creates the claims and fills their volumes. A volume's directory appears only once it has been compared with its source.
 
-use super::claims::{ClaimStep, Data};
+use super::claims::{ClaimStep, Data, raised_size};
 use super::host_paths::PathCopy;
 use super::objects::fail_with;
 use super::plan::Plan;
@@ -19,6 +19,8 @@ use kubus_client::{HasMetadata, Patch, Unless};
 use kubus_host::import::{ARCHIVE_SCRIPT, CHECKSUM_SCRIPT, ImportRequest, MISMATCH, read_checksum};
 use kubus_host::{Admin, Request, Step, step};
 use kubus_proto::Reason;
+use kubus_proto::quantity::Quantity;
+use kubus_proto::sized_volumes::{capacity_bytes, is_thin};
 use serde_json::json;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -230,10 +232,28 @@ impl Copier<'_> {
             };
             admin.call::<Option<PathBuf>>(host, Request::ImportVolume(request), archive)
         })?;
+        // Before the checksum is recorded, since a later run skips a copy that has it.
+        let raised = self.make_room(volume, bytes)?;
         volume.annotate(self.controller, CHECKSUM, Some(&checksum))?;
         progress.done(format!("Copied {claim} to {node} ({} MiB), and verified it", bytes.div_ceil(1 << 20)));
+        if let Some(size) = raised {
+            eprintln!("Raised the size of {claim} to {size}, so that its data has room");
+        }
         earlier.iter().for_each(|path| eprintln!("{}", earlier_contents(path, node)));
         Ok(())
+    }
+
+    /// Raises the size of a thin volume whose image does not exist yet, and returns the new one. The claim keeps its request,
+    /// which its manifest could not lower again.
+    fn make_room(&self, volume: &LocalVolume, data_bytes: u64) -> anyhow::Result<Option<String>> {
+        if !is_thin(&volume.decoded) {
+            return Ok(None);
+        }
+        let Some(bytes) = raised_size(capacity_bytes(&volume.decoded), data_bytes) else { return Ok(None) };
+        let size = Quantity::from_bytes(bytes.try_into()?).to_string();
+        let patch = json!({"spec": {"capacity": {"storage": size}}});
+        self.controller.at::<Object>(VOLUMES).patch(volume.name(), Patch::Merge(&patch))?;
+        Ok(Some(size))
     }
 }
 

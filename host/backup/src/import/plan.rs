@@ -204,6 +204,17 @@ impl<'a> Plan<'a> {
             (Some(_), _) => "fill",
         };
         notes.insert(0, step.note.clone());
+        match &step.volume {
+            Some((place, _)) if place.is_thin => {
+                notes.push("its size is enforced here, and is raised if its data takes more than half".to_owned());
+            }
+            Some((place, _)) if place.format.is_none() => notes.push(format!(
+                "Warning: it becomes a directory without a standby, since {} or the class {:?} has no Btrfs volumes; see \
+                 --to-node and --storage-class",
+                place.node, place.class
+            )),
+            _ => {}
+        }
         let modes = step.mapped.claim_spec().and_then(|spec| spec.access_modes.as_deref());
         if step.volume.is_some() && is_for_many(modes.unwrap_or_default()) {
             notes.push("Warning: all of its pods will run on that node".to_owned());

@@ -11,6 +11,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_api::references;
 use kubus_client::HasMetadata;
 use kubus_proto::ingress;
+use kubus_proto::sized_volumes::{AUTOMATIC, ENFORCE_SIZE};
 use kubus_proto::storage::LOCAL_PROVISIONER;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -350,9 +351,13 @@ impl Selection {
     }
 }
 
-/// The local StorageClass that stands in for one of the source.
+/// The local StorageClass that stands in for one of the source. Its claims are like those of the default class, unless the
+/// source is Kubus and has chosen otherwise.
 pub fn local_class(original: Option<&StorageClass>) -> Value {
+    let own =
+        original.filter(|class| class.provisioner == LOCAL_PROVISIONER).and_then(|class| class.parameters.as_ref());
     json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {}, "provisioner": LOCAL_PROVISIONER,
+        "parameters": own.map_or_else(|| json!({ENFORCE_SIZE: AUTOMATIC}), |parameters| json!(parameters)),
         "volumeBindingMode": "WaitForFirstConsumer", "allowVolumeExpansion": true,
         "reclaimPolicy": original.and_then(|class| class.reclaim_policy.as_deref()).unwrap_or("Delete")})
 }
