@@ -172,6 +172,13 @@ fn by_number(port: &NetworkPolicyPort, peer_cidrs: Option<&[IpNet]>, pods: &[Mem
     by_port.into_iter().filter_map(rule).collect()
 }
 
+/// Whether a peer of a policy in the namespace `own` stands for `pod`, by its labels or by an address.
+pub fn includes(peer: &NetworkPolicyPeer, own: &str, pod: &Member, namespaces: &Namespaces) -> bool {
+    let mut ranges = peer.ip_block.iter().flat_map(block_ranges);
+    is_selected(peer, own, pod, namespaces)
+        || ranges.any(|range| pod.addresses().any(|address| range.contains(&address)))
+}
+
 fn is_selected(peer: &NetworkPolicyPeer, own: &str, pod: &Member, namespaces: &Namespaces) -> bool {
     let fits = |selector, labels| Selector::from_label_selector(selector).is_ok_and(|s| s.matches(labels));
     let is_there = match &peer.namespace_selector {

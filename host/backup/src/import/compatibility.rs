@@ -1,16 +1,15 @@
 //! What Kubus replaces, and what cannot work here, each with its remedy. Pure.
 
-use super::exposure::gateway_class;
+use super::exposure::{controller_objection, gateway_class};
 use super::objection::Objection;
 use super::selection::{DEFINITION, Selection, is_of_imported_release};
-use super::{ImportArgs, certificates, title};
+use super::{ImportArgs, certificates, policies, title};
 use crate::mapping::{Mapping, Object};
 use crate::offsite::restore::namespace::target::{NODES, Target};
 use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::api::node::v1::RuntimeClass;
 use k8s_openapi::api::storage::v1::StorageClass;
-use kubus_api::references;
 use kubus_client::HasMetadata;
 use kubus_proto::node_affinity::NodeAffinity;
 use kubus_proto::pod::containers;
@@ -20,7 +19,7 @@ use kubus_proto::{ingress, ingress_annotations, unsupported};
 pub const INGRESS_CLASSES: &str = "/apis/networking.k8s.io/v1/ingressclasses";
 pub const GATEWAY_CLASSES: &str = "/apis/gateway.networking.k8s.io/v1/gatewayclasses";
 pub const CSI_DRIVERS: &str = "/apis/storage.k8s.io/v1/csidrivers";
-const GATEWAY_API: &str = "gateway.networking.k8s.io";
+pub const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
 /// The types of Traefik's middlewares, and the Ingress annotations that do their work.
 const MIDDLEWARES: [(&str, &str); 12] = [
@@ -116,11 +115,6 @@ impl Verdict {
                     .notes
                     .push("Warning: to have it renewed, run cert-manager or use automatic certificates".to_owned());
             }
-            "NetworkPolicy" if may_exclude_controller(object, selection) => {
-                let note = "Warning: it selects the pods of an Ingress; admit the built-in controller, which has the label \
-                    app.kubernetes.io/name=kubus-ingress in kube-system";
-                verdict.notes.push(note.to_owned());
-            }
             "RuntimeClass" => {
                 let class = object.typed::<RuntimeClass>();
                 verdict
@@ -139,12 +133,14 @@ impl Verdict {
     }
 
     fn check_ingress(&mut self, object: &Object, selection: &Selection, target: &Target) {
+        self.objections.extend(controller_objection(object, selection, target));
         let mut classes = Mapping::classes(object).into_iter();
         let class =
             classes.find_map(|class| target.get(INGRESS_CLASSES, class).or(selection.item("IngressClass", "", class)));
         if class.is_some_and(|class| class.ingress_controller() != Some(ingress::CONTROLLER)) {
             return;
         }
+        self.objections.extend(policies::objection(object, selection, target));
         let Some(decoded) = object.typed::<Ingress>() else { return };
         for annotation in ingress_annotations::unsupported(decoded) {
             match annotation.effect {
@@ -180,24 +176,6 @@ impl Verdict {
             self.objections.push(Objection::new("add-on", text));
         }
     }
-}
-
-/// Whether a NetworkPolicy admits only some namespaces to the pods of an Ingress, and names none of the controller's names.
-fn may_exclude_controller(policy: &Object, selection: &Selection) -> bool {
-    let spec = &policy.json()["spec"];
-    let rules = spec["ingress"].to_string();
-    let selects = |service: &Object| {
-        let mut labels = spec["podSelector"]["matchLabels"].as_object().into_iter().flatten();
-        labels.all(|(key, value)| service.json()["spec"]["selector"][key] == *value)
-    };
-    let ingresses =
-        selection.objects().filter(|own| own.builtin_kind() == "Ingress" && own.namespace() == policy.namespace());
-    let named = ingresses.flat_map(|own| references::find("Ingress", own.namespace(), own.json()));
-    rules.contains("namespaceSelector")
-        && !["kubus-ingress", "\"ingress-nginx\""].iter().any(|name| rules.contains(name))
-        && named
-            .filter(|found| found.kind == "Service")
-            .any(|found| selection.item("Service", &found.namespace, &found.name).is_some_and(selects))
 }
 
 /// Whether a workload's pods allow the node by its name and labels.

@@ -3,8 +3,9 @@
 //! Kubus serves all its classes at the same addresses. In the source, a class may have been all that kept a site private.
 
 use super::compatibility::{GATEWAY_CLASSES, INGRESS_CLASSES};
+use super::objection::Objection;
 use super::selection::Selection;
-use super::{ImportArgs, traefik};
+use super::{ImportArgs, title, traefik};
 use crate::mapping::{Mapping, Object};
 use crate::offsite::restore::namespace::target::{NODES, Target};
 use anyhow::bail;
@@ -135,7 +136,7 @@ pub fn gateway_class(object: &Object) -> Option<&str> {
     Some(object.custom_spec()?.gateway_class_name.as_deref().unwrap_or_default())
 }
 
-fn gateway_controller(class: &Object) -> &str {
+pub fn gateway_controller(class: &Object) -> &str {
     class.custom_spec().and_then(|spec| spec.controller_name.as_deref()).unwrap_or_default()
 }
 
@@ -158,6 +159,31 @@ fn keeps_its_controller(mapped: &Object, selection: &Selection, target: &Target)
         (Some(_), None) => false,
         (None, _) => class != ingress::CLASS,
     }
+}
+
+/// The objection to an Ingress that Traefik served, if it gets a controller that would not apply Traefik's middlewares: those
+/// are converted for the built-in controller, unless Traefik runs here too.
+pub fn controller_objection(mapped: &Object, selection: &Selection, target: &Target) -> Option<Objection> {
+    if !selection.served_by_traefik.contains(&title(mapped)) {
+        return None;
+    }
+    let name = Mapping::classes(mapped).first().copied();
+    let is_default = |class: &&Object| class.annotation(ingress::DEFAULT_ANNOTATION) == Some("true");
+    let class = match name {
+        Some(name) => target.get(INGRESS_CLASSES, name).or(selection.item("IngressClass", "", name)),
+        None => target.list(INGRESS_CLASSES).find(is_default),
+    };
+    let controller = class.and_then(Object::ingress_controller).unwrap_or(ingress::CONTROLLER);
+    let earlier = name.and_then(|name| selection.find("IngressClass", "", name)?.ingress_controller());
+    let (is_kept, remedy) = if selection.installed.traefik {
+        (class.is_some_and(traefik::is_class) || earlier == Some(controller), "Traefik")
+    } else {
+        (controller == ingress::CONTROLLER, "the built-in controller")
+    };
+    let text = format!(
+        "its controller here, {controller}, would not protect it as Traefik did; give it a class of {remedy} with --ingress-class"
+    );
+    (!is_kept).then(|| Objection::exposure("controller", text))
 }
 
 /// `class` is empty for an Ingress without one, which the source's only class has served.
@@ -189,7 +215,7 @@ fn ingress_doubt(original: &Object, class: &str, selection: &Selection, target: 
     }
     // Traefik can be set not to write its address into the status.
     let mut holders = vec![original];
-    if widest_address(original).is_none() && traefik::was_served(original, selection) {
+    if widest_address(original).is_none() && selection.served_by_traefik.contains(&title(original)) {
         holders.extend(selection.of_kind("Service").filter(|service| traefik::has_label(service)));
     }
     let address = holders.into_iter().find_map(|holder| narrower_address(holder, target))?;

@@ -19,6 +19,7 @@ mod nodes;
 mod objection;
 mod objects;
 mod plan;
+mod policies;
 mod reader;
 mod selection;
 mod sharing;

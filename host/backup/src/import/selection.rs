@@ -2,7 +2,7 @@
 
 use super::objection::Objection;
 use super::source::ServedKind;
-use super::{IMPORTER, ImportArgs, certificates, clients, compatibility, stop, title, traefik};
+use super::{IMPORTER, ImportArgs, certificates, clients, compatibility, policies, stop, title, traefik};
 use crate::mapping::selection::{Omission, omission};
 use crate::mapping::{Mapping, Object, Viewed, helm};
 use crate::offsite::restore::namespace::contents::Item;
@@ -32,6 +32,8 @@ pub struct Selection {
     pub converted: BTreeSet<String>,
     /// The titles of Traefik's objects whose work others do, or that have an objection in `objections`.
     pub reviewed: BTreeSet<String>,
+    /// The titles of the Ingresses that Traefik may have served, and of those that replace its routes.
+    pub served_by_traefik: BTreeSet<String>,
     /// By title.
     pub notes: BTreeMap<String, Vec<String>>,
     pub objections: BTreeMap<String, Vec<Objection>>,
@@ -190,11 +192,15 @@ impl Selection {
             traefik: installed.traefik || self.objects().any(traefik::is_class),
             cert_manager: installed.cert_manager || self.objects().any(certificates::is_cert_manager),
         };
+        self.served_by_traefik = traefik::served_ingresses(self);
         if !self.installed.traefik {
             let mut conversion = traefik::Conversion::new(self, args);
+            let ingresses = conversion.rewrite.objects.iter().filter(|object| object.builtin_kind() == "Ingress");
+            self.served_by_traefik.extend(ingresses.map(title));
             self.rewrite(std::mem::take(&mut conversion.rewrite), args);
             let objections = conversion.precedence_objections(self);
             self.rewrite(Rewrite { objections, ..Rewrite::default() }, args);
+            self.rewrite(policies::admit_controller(self), args);
         }
         self.rewrite(clients::limit(self, args), args);
         if !self.installed.cert_manager {

@@ -160,17 +160,18 @@ impl SourceCluster {
             }
         }
         objects.retain(|object| object.builtin_kind() != "Pod" || !reader::is_reader(object));
+        // Traefik may have neither CRDs nor a class of its own, if it serves the Ingresses of ingress-nginx or Gateways.
+        let is_elsewhere = |object: &Object| !args.includes(object.namespace());
+        for collection in ["/apis/apps/v1/deployments", "/apis/apps/v1/daemonsets"] {
+            let workloads = self.list(collection)?.into_iter();
+            objects.extend(workloads.filter(|workload| traefik::has_label(workload) && is_elsewhere(workload)));
+        }
         if definitions.iter().filter_map(Object::definition).any(|spec| traefik::GROUPS.contains(&spec.group.as_str()))
-            || objects.iter().any(traefik::is_class)
+            || objects.iter().any(|object| traefik::is_class(object) || traefik::has_label(object))
         {
-            let collections = ["/api/v1/services", "/apis/apps/v1/deployments", "/apis/apps/v1/daemonsets"];
-            for collection in collections.into_iter().chain(ingresses.as_deref()) {
-                // A route may lead to a Service of any namespace, and an Ingress there may protect one of its paths.
-                let is_wanted = |object: &Object| {
-                    (matches!(object.builtin_kind(), "Service" | "Ingress") || traefik::has_label(object))
-                        && !args.includes(object.namespace())
-                };
-                objects.extend(self.list(collection)?.into_iter().filter(is_wanted));
+            // A route may lead to a Service of any namespace, and an Ingress there may protect one of its paths.
+            for collection in ["/api/v1/services"].into_iter().chain(ingresses.as_deref()) {
+                objects.extend(self.list(collection)?.into_iter().filter(is_elsewhere));
             }
         }
         objects.extend(definitions);

@@ -2,6 +2,7 @@
 
 use super::is_kind;
 use super::settings::Settings;
+use crate::import::policies::selects;
 use crate::import::selection::Selection;
 use crate::import::{ImportArgs, exposure, title};
 use crate::mapping::Object;
@@ -36,8 +37,30 @@ pub enum Restriction {
 struct EntryPoint {
     /// Whether it alone gets the routes that name no entry point.
     is_default: bool,
+    /// Whether clients outside the cluster reach it.
+    is_exposed: bool,
+    redirects: bool,
+    has_tls: bool,
+    has_resolver: bool,
+}
+
+impl EntryPoint {
     /// Why requests from outside the cluster did not reach its routes.
-    obstacle: Option<String>,
+    fn obstacle(&self, name: &str) -> Option<String> {
+        if !self.is_exposed {
+            return Some(format!("no LoadBalancer, NodePort or host port leads to its entry point {name}"));
+        }
+        self.redirects.then(|| format!("its entry point {name} only redirects"))
+    }
+}
+
+/// Those of one workload that get a route which names these.
+fn used<'a>(all: &'a BTreeMap<String, EntryPoint>, named: &[String]) -> Vec<(&'a String, &'a EntryPoint)> {
+    let has_default = all.values().any(|entry_point| entry_point.is_default);
+    Vec::from_iter(all.iter().filter(|(name, entry_point)| match named {
+        [] => entry_point.is_default || !has_default,
+        named => named.iter().any(|other| other.eq_ignore_ascii_case(name)),
+    }))
 }
 
 #[derive(Default)]
@@ -48,6 +71,8 @@ pub struct Front {
     pub crosses_namespaces: bool,
     /// Otherwise a `Prefix` path of an Ingress matched by characters.
     pub has_strict_prefixes: bool,
+    /// Those of each of Traefik's workloads.
+    pub settings: Vec<Settings>,
     /// Those of all routes.
     restrictions: Vec<Restriction>,
     has_unread_settings: bool,
@@ -61,12 +86,11 @@ pub fn has_label(object: &Object) -> bool {
     object.label_value(LABEL.0) == Some(LABEL.1)
 }
 
-fn selects(service: &Object, workload: &Object) -> bool {
-    let json = workload.json();
-    let labels = &json.pointer("/spec/template").unwrap_or(json)["metadata"]["labels"];
-    let selector = service.service_spec().and_then(|spec| spec.selector.as_ref());
-    service.namespace() == workload.namespace()
-        && selector.is_some_and(|wanted| !wanted.is_empty() && wanted.iter().all(|(key, value)| labels[key] == *value))
+/// Traefik's own, without its ReplicaSets, of which old ones have old arguments.
+pub fn workloads(selection: &Selection) -> Vec<&Object> {
+    let is_workload =
+        |object: &&Object| has_label(object) && object.controller().is_none() && object.pod_spec().is_some();
+    selection.source.iter().filter(is_workload).collect()
 }
 
 /// Whether clients outside the cluster reach a port of Traefik's container.
@@ -94,10 +118,7 @@ fn is_exposed(number: i32, container: &Container, workload: &Object, services: &
 impl Front {
     pub fn new(selection: &Selection) -> Self {
         let mut front = Self::default();
-        // Old ReplicaSets have old arguments.
-        let is_workload =
-            |object: &&Object| has_label(object) && object.controller().is_none() && object.pod_spec().is_some();
-        let workloads = Vec::from_iter(selection.source.iter().filter(is_workload));
+        let workloads = workloads(selection);
         let is_own =
             |service: &&Object| has_label(service) || workloads.iter().any(|workload| selects(service, workload));
         let services = Vec::from_iter(selection.of_kind("Service").filter(is_own));
@@ -165,20 +186,18 @@ impl Front {
                     self.restrictions.push(Restriction::Network(cause()));
                 }
                 let port = port.split('/').next().and_then(|number| number.parse().ok());
-                let redirect = format!("entrypoints.{name}.http.redirections.entrypoint.to");
-                let obstacle = if !port.is_some_and(|port| port > 0 && is_exposed(port, container, workload, services))
-                {
-                    Some(format!("no LoadBalancer, NodePort or host port leads to its entry point {name}"))
-                } else if settings.all.iter().any(|other| other.key == redirect) {
-                    Some(format!("its entry point {name} only redirects"))
-                } else {
-                    None
-                };
-                let is_default = settings.is_on(&format!("entrypoints.{name}.asdefault"));
-                entry_points.entry(name.to_owned()).or_insert(EntryPoint { is_default, obstacle });
+                let own = |rest: &str| format!("entrypoints.{name}.{rest}");
+                entry_points.entry(name.to_owned()).or_insert(EntryPoint {
+                    is_default: settings.is_on(&own("asdefault")),
+                    is_exposed: port.is_some_and(|port| port > 0 && is_exposed(port, container, workload, services)),
+                    redirects: settings.value(&own("http.redirections.entrypoint.to")).is_some(),
+                    has_tls: HTTPS_ENTRY_POINTS.contains(&name) || settings.has_section(&own("http.tls")),
+                    has_resolver: settings.value(&own("http.tls.certresolver")).is_some(),
+                });
             }
         }
         self.workloads.insert(title(workload), entry_points);
+        self.settings.push(settings);
     }
 
     pub fn is_found(&self) -> bool {
@@ -204,21 +223,43 @@ impl Front {
             return restrictions;
         }
         for (workload, entry_points) in &self.workloads {
-            let has_default = entry_points.values().any(|entry_point| entry_point.is_default);
-            let used = Vec::from_iter(entry_points.iter().filter(|(name, entry_point)| match named {
-                [] => entry_point.is_default || !has_default,
-                named => named.iter().any(|other| other.eq_ignore_ascii_case(name)),
-            }));
+            let used = used(entry_points, named);
             let mut names = used.iter().map(|(name, _)| *name).chain(named);
-            let usual = || used.iter().filter(|(name, _)| is_usual(name)).map(|(_, entry_point)| &entry_point.obstacle);
-            if names.any(|name| args.publish_entry_point.contains(name)) || usual().any(Option::is_none) {
+            let usual = used.iter().filter(|(name, _)| is_usual(name));
+            let obstacles = Vec::from_iter(usual.map(|(name, entry_point)| entry_point.obstacle(name)));
+            if names.any(|name| args.publish_entry_point.contains(name)) || obstacles.contains(&None) {
                 continue;
             }
-            let cause =
-                usual().flatten().next().map_or("it is on no entry point named web or websecure", String::as_str);
+            let cause = obstacles.iter().flatten().next();
+            let cause = cause.map_or("it is on no entry point named web or websecure", String::as_str);
             restrictions.push(Restriction::Network(format!("in {workload}, {cause}")));
         }
         restrictions
+    }
+
+    /// Whether a route on these entry points was served over plain HTTP; `None` if that is unknown.
+    pub fn serves_http(&self, named: &[String], args: &ImportArgs) -> Option<bool> {
+        let is_published = |name: &String| args.publish_entry_point.contains(name);
+        let mut found = Vec::from_iter(self.workloads.values().flat_map(|all| used(all, named)));
+        found.retain(|(name, _)| is_usual(name) || is_published(name));
+        // If none is exposed, a tunnel in the cluster has brought the requests, to any of them.
+        if found.iter().any(|(_, entry_point)| entry_point.is_exposed) {
+            found.retain(|(name, entry_point)| entry_point.is_exposed || is_published(name));
+        }
+        if found.is_empty() || self.settings.iter().any(|settings| settings.is_partial) {
+            return None;
+        }
+        Some(found.iter().any(|(_, entry_point)| !entry_point.has_tls && !entry_point.redirects))
+    }
+
+    /// Whether Traefik ordered the certificates of the routes on these entry points that have no TLS settings of their own.
+    pub fn has_resolver(&self, named: &[String]) -> bool {
+        self.workloads.values().flat_map(|all| used(all, named)).any(|(_, entry_point)| entry_point.has_resolver)
+    }
+
+    /// Those of every entry point.
+    pub fn all_middlewares(&self) -> Vec<String> {
+        self.middlewares.iter().map(|(_, middleware)| middleware.clone()).collect()
     }
 
     /// Those of these entry points. A route that names none is on all.

@@ -1,7 +1,7 @@
 //! Turns Traefik's middlewares into the annotations of an Ingress. An unknown field may restrict access, so it fails. Pure.
 
 use super::rule::{Path, is_literal_path};
-use super::{decode, is_kind};
+use super::{decode, headers, is_kind};
 use crate::import::objection::Objection;
 use crate::import::selection::Selection;
 use crate::mapping::Object;
@@ -10,7 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use k8s_openapi::api::core::v1::Secret;
 use kubus_client::HasMetadata;
-use kubus_proto::ingress_annotations::{FORWARD_AUTH, PREFIX, STRIP_PREFIX};
+use kubus_proto::ingress_annotations::{FORWARD_AUTH, HSTS, PASS_AUTHORIZATION, PREFIX, STRIP_PREFIX};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -60,8 +60,8 @@ enum Middleware {
     BasicAuth {
         secret: String,
         realm: Option<String>,
-        #[serde(rename = "removeHeader")]
-        _remove_header: Option<IgnoredAny>,
+        #[serde(default)]
+        remove_header: bool,
     },
     ForwardAuth {
         address: String,
@@ -125,8 +125,8 @@ pub struct Effects {
     pub companions: Vec<(Object, &'static str)>,
     /// The namespace and name of each Service elsewhere that it needs.
     pub services: Vec<(String, String)>,
-    /// One for each middleware that the Ingress can do without.
-    pub omissions: Vec<Objection>,
+    /// What the Ingress would do differently, such as each middleware that it can do without.
+    pub objections: Vec<Objection>,
     visited: usize,
 }
 
@@ -142,6 +142,11 @@ impl Effects {
         let value = value.into();
         ensure!(*self.annotations.entry(key).or_insert(value.clone()) == value, "an Ingress can have only one {key}");
         Ok(())
+    }
+
+    /// Whether they may refuse a client.
+    pub fn restricts_access(&self) -> bool {
+        self.annotations.keys().any(|key| key.starts_with("auth-") || key.ends_with("-source-range"))
     }
 
     /// The annotations, with their whole keys.
@@ -194,13 +199,20 @@ impl Effects {
         let spec = &middleware.json()["spec"];
         let kind = Vec::from_iter(spec.as_object().into_iter().flatten().map(|(key, _)| key.as_str())).join(" and ");
         if is_optional(spec) {
+            // The first middleware changes a response last.
+            if let Some(value) = headers::hsts(&spec["headers"]) {
+                self.annotations.entry(HSTS).or_insert(value);
+            }
+            if headers::is_only_hsts(spec) {
+                return Ok(());
+            }
             let text = format!(
                 "it would be served without the middleware {}, since Kubus has no exact {kind}",
                 middleware.name()
             );
             let omission = Objection::new(middleware.name(), text);
-            if !self.omissions.contains(&omission) {
-                self.omissions.push(omission);
+            if !self.objections.contains(&omission) {
+                self.objections.push(omission);
             }
             return Ok(());
         }
@@ -213,7 +225,7 @@ impl Effects {
                 ensure!(source_range.iter().any(|range| !range.trim().is_empty()), "it lists no address");
                 self.set("allowlist-source-range", source_range.join(","))
             }
-            Middleware::BasicAuth { secret, realm, .. } => {
+            Middleware::BasicAuth { secret, realm, remove_header } => {
                 ensure!(!self.annotations.contains_key(FORWARD_AUTH), "Kubus asks for a password before forwardAuth");
                 let original = selection.find("Secret", middleware.namespace(), &secret);
                 let original = original.and_then(Object::typed::<Secret>).with_context(|| {
@@ -227,6 +239,7 @@ impl Effects {
                     .push((copy.into(), "it has the passwords of a middleware; change them here from now on"));
                 self.set("auth-type", "basic")?;
                 self.set("auth-secret", name)?;
+                self.set(PASS_AUTHORIZATION, (!remove_header).to_string())?;
                 self.set("auth-realm", realm.unwrap_or("traefik".to_owned()))
             }
             Middleware::RedirectScheme { scheme, port, .. } => {
@@ -258,10 +271,9 @@ impl Effects {
 
 /// Those of these middlewares that may refuse a client, as one that cannot be converted may.
 pub fn guards(names: &[String], namespace: &str, selection: &Selection) -> BTreeSet<String> {
-    let is_access = |key: &&str| key.starts_with("auth-") || key.ends_with("-source-range");
     let may_refuse = |name: &&String| {
         let effects = Effects::new(std::slice::from_ref(*name), namespace, selection);
-        effects.ok().is_none_or(|effects| effects.annotations.keys().any(is_access))
+        effects.ok().is_none_or(|effects| effects.restricts_access())
     };
     names.iter().filter(may_refuse).cloned().collect()
 }

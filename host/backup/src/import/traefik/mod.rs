@@ -1,29 +1,38 @@
 //! Replaces Traefik's IngressRoutes and middlewares with Ingresses. What has no exact equivalent is not served. Pure.
 
+mod backend;
+#[cfg(test)]
+mod behaviour_tests;
+mod defaults;
 mod entry;
 mod front;
+mod gateway;
+mod headers;
 mod middleware;
 mod precedence;
+mod provider;
 mod route;
 mod rule;
 mod settings;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub use front::has_label;
+pub use front::{has_label, workloads};
 
 use super::objection::Objection;
 use super::selection::{Rewrite, Selection};
 use super::{ImportArgs, title};
 use crate::mapping::{Mapping, Object, label};
-use anyhow::ensure;
+use anyhow::{bail, ensure};
+use defaults::Served;
 use entry::{Entry, Router, STRING_PREFIX};
 use front::{Front, Restriction, list};
 use kubus_api::references;
 use kubus_client::HasMetadata;
 use kubus_proto::ingress::foreign_access_control;
-use kubus_proto::ingress_annotations::PREFIX;
+use kubus_proto::ingress_annotations::{HSTS, PREFIX};
 use middleware::{Effects, FORCE_HTTPS, Reference, is_optional, qualified_name};
+use provider::Provider;
 use route::{Converted, Converter, Spec};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -61,32 +70,39 @@ pub struct Conversion {
     entries: Vec<Entry>,
     /// The qualified names of the middlewares that something names.
     used: BTreeSet<String>,
+    /// The hosts of the routes that only redirect to HTTPS; the empty one stands for all.
+    redirected: BTreeSet<String>,
 }
 
 impl Conversion {
     /// Routes that are not imported are read too, since they may protect a path of one that is.
     pub fn new(selection: &Selection, args: &ImportArgs) -> Self {
         let front = Front::new(selection);
-        let mut conversion = Self::default();
+        let mut conversion = Self { redirected: redirected_hosts(&front, selection, args), ..Self::default() };
         conversion.used.extend(front.middlewares(&[]));
         for object in &selection.source {
             if is_kind(object, "IngressRoute") {
                 conversion.add_route(object, &front, selection, args);
-            } else if object.builtin_kind() == "Ingress" && was_served(object, selection) {
-                conversion.add_ingress(object, &front, selection, args);
+            } else if object.builtin_kind() == "Ingress" {
+                if let Some(provider) = Provider::from_ingress(object, &front, selection) {
+                    conversion.add_ingress(object, provider, &front, selection, args);
+                } else if provider::may_be_nginx(object, &front, selection) {
+                    conversion.add_restrictions(object, front.restrictions(&[], args), args);
+                }
             } else if is_kind(object, "Middleware") {
                 let members: Vec<Reference> =
                     decode(&object.json()["spec"]["chain"]["middlewares"]).unwrap_or_default();
                 conversion.used.extend(members.iter().map(|member| member.qualified(object.namespace())));
             }
         }
+        gateway::review(&front, selection, args, &mut conversion.rewrite);
         // A middleware that nothing names is an objection only if settings that were not read may name it.
         for object in selection.objects() {
             let is_known = front.is_known()
                 || conversion.used.contains(&qualified_name(object))
                 || is_optional(&object.json()["spec"]);
             if (is_kind(object, "Middleware") && is_known)
-                || (is_kind(object, "ServersTransport") && route::is_default_transport(object))
+                || (is_kind(object, "ServersTransport") && backend::is_default_transport(object))
             {
                 conversion.rewrite.replaced.insert(title(object));
             }
@@ -106,8 +122,8 @@ impl Conversion {
         let spec = decoded.as_ref().unwrap_or(&absent);
         let classes = Vec::from_iter(selection.of_kind("IngressClass").filter(|class| is_class(class)));
         let usual = if let [only] = classes.as_slice() { only.name() } else { CLASS };
-        let class = spec.ingress_class_name.as_deref().or(object.annotation("kubernetes.io/ingress.class"));
-        let converter = Converter { object, spec, class: class.unwrap_or(usual), front, selection, args };
+        let converter =
+            Converter { object, spec, class: own_class(object, spec).unwrap_or(usual), front, selection, args };
 
         let mut routes = Vec::new();
         let mut names = Vec::new();
@@ -167,7 +183,8 @@ impl Conversion {
     fn add_entries(&mut self, converter: &Converter<'_>, route: &route::Route, converted: Option<&Converted>) {
         let mut router = Router::new(converter.object, converter.guards(route), converter.is_http_only());
         if let Some(Converted { ingress, effects, .. }) = converted {
-            let annotations = Vec::from_iter(effects.annotations.iter().filter(|(key, _)| **key != FORCE_HTTPS));
+            let annotations =
+                Vec::from_iter(effects.annotations.iter().filter(|(key, _)| ![FORCE_HTTPS, HSTS].contains(*key)));
             let backend = ingress.json().pointer("/spec/rules/0/http/paths/0/backend");
             router.treatment = json!([ingress.namespace(), annotations, backend]).to_string();
             router.ingress = Some(title(ingress));
@@ -177,16 +194,22 @@ impl Conversion {
     }
 
     fn add_converted(&mut self, converter: &Converter<'_>, converted: Converted) {
-        let Converter { object, spec, front, args, .. } = *converter;
-        let Converted { ingress, effects, mut notes } = converted;
+        let Converter { object, spec, front, selection, args, .. } = *converter;
+        let Converted { mut ingress, mut effects, mut notes } = converted;
         notes.insert(0, format!("it replaces {}", label(object)));
-        self.add_restrictions(&ingress, &spec.entry_points, front, args);
+        let provider = Provider::Crd;
+        let class = own_class(object, spec).unwrap_or_default();
+        effects.objections.extend(provider.exclusion(object, class, &ingress, front, selection).map(unserved));
+        self.add_restrictions(&ingress, front.restrictions(&spec.entry_points, args), args);
+        let served =
+            Served { provider, entry_points: &spec.entry_points, redirected: &self.redirected, front, selection, args };
+        notes.extend(served.keep_behaviour(&mut ingress, &mut effects));
         self.add_effects(ingress, effects, notes, args);
     }
 
-    fn add_restrictions(&mut self, ingress: &Object, entry_points: &[String], front: &Front, args: &ImportArgs) {
+    fn add_restrictions(&mut self, ingress: &Object, restrictions: Vec<Restriction>, args: &ImportArgs) {
         let class = Mapping::classes(ingress).first().copied().unwrap_or_default();
-        for restriction in front.restrictions(entry_points, args) {
+        for restriction in restrictions {
             let cause = match restriction {
                 Restriction::Network(_) if args.ingress_clients.iter().any(|clients| clients.applies_to(ingress)) => {
                     continue;
@@ -202,8 +225,8 @@ impl Conversion {
     }
 
     fn add_effects(&mut self, ingress: Object, effects: Effects, mut notes: Vec<String>, args: &ImportArgs) {
-        for omission in effects.omissions {
-            self.rewrite.add_objection(title(&ingress), omission);
+        for objection in effects.objections {
+            self.rewrite.add_objection(title(&ingress), objection);
         }
         for (companion, note) in effects.companions {
             self.rewrite.add(companion, vec![note.to_owned()]);
@@ -214,62 +237,90 @@ impl Conversion {
         self.rewrite.add(ingress, notes);
     }
 
-    fn add_ingress(&mut self, original: &Object, front: &Front, selection: &Selection, args: &ImportArgs) {
-        let entry_points = list(annotation(original, ENTRY_POINTS).unwrap_or_default());
+    fn add_ingress(
+        &mut self,
+        original: &Object,
+        provider: Provider,
+        front: &Front,
+        selection: &Selection,
+        args: &ImportArgs,
+    ) {
+        // The provider for ingress-nginx reads none of Traefik's own annotations, and matches a prefix by segments.
+        let is_nginx = provider == Provider::Nginx;
+        let mut entry_points = list(annotation(original, ENTRY_POINTS).unwrap_or_default());
+        if is_nginx {
+            entry_points = Provider::nginx_entry_points(front);
+        }
+        let has_strict_prefixes = is_nginx || front.has_strict_prefixes;
         let inherited = front.middlewares(&entry_points);
         let names = [inherited, list(original.annotation(MIDDLEWARES).unwrap_or_default())].concat();
         self.used.extend(names.iter().cloned());
         let guards = ingress_guards(original, &names, selection);
         let mut here = None;
         if let Some(imported) = selection.item("Ingress", original.namespace(), original.name()) {
-            // Without a class, it may be another controller's.
-            if front.is_found() || !Mapping::classes(original).is_empty() || selection.source.iter().any(is_class) {
-                self.add_restrictions(original, &entry_points, front, args);
-            }
-            if !names.is_empty() {
-                let widens = !guards.is_empty() && !front.has_strict_prefixes;
-                let annotated = annotate(imported, &names, &entry_points, selection);
-                here = self.add_annotated(original, annotated, widens, args);
-            }
+            let restrictions = [front.restrictions(&entry_points, args), provider.restrictions(front)].concat();
+            self.add_restrictions(original, restrictions, args);
+            let note = "annotations keep what Traefik did; change its manifest or its chart's values likewise";
+            let mut notes = vec![note.to_owned()];
+            let (mut ingress, mut effects) = match annotate(imported, provider, &names, &entry_points, selection) {
+                Ok((mut ingress, effects)) => {
+                    let widens = !names.is_empty() && !guards.is_empty() && !has_strict_prefixes;
+                    if widens && widen_prefixes(&mut ingress) {
+                        notes.push(format!(
+                            "its Prefix paths become {STRING_PREFIX}, to protect all that they did in Traefik"
+                        ));
+                    }
+                    (ingress, effects)
+                }
+                Err(error) => (imported.clone(), unconverted(original, &error, &mut notes)),
+            };
+            let class = Mapping::classes(original).first().copied().unwrap_or_default();
+            effects.objections.extend(provider.exclusion(original, class, original, front, selection).map(unserved));
+            let served =
+                Served { provider, entry_points: &entry_points, redirected: &self.redirected, front, selection, args };
+            notes.extend(served.keep_behaviour(&mut ingress, &mut effects));
+            self.add_effects(ingress.clone(), effects, notes, args);
+            here = Some(ingress);
         }
         if entry_points.is_empty() || entry_points.iter().any(|name| front::is_usual(name)) {
             let router = Router::new(original, guards, front::is_http_only(&entry_points));
             let here = here.as_ref().unwrap_or(original);
-            self.entries.extend(Entry::from_ingress(&router, original, here, front.has_strict_prefixes));
+            self.entries.extend(Entry::from_ingress(&router, original, here, has_strict_prefixes));
         }
     }
+}
 
-    /// Returns the Ingress, if its middlewares are converted.
-    fn add_annotated(
-        &mut self,
-        original: &Object,
-        annotated: anyhow::Result<(Object, Effects)>,
-        widens: bool,
-        args: &ImportArgs,
-    ) -> Option<Object> {
-        match annotated {
-            Ok((mut ingress, effects)) => {
-                let note = "annotations replace its middlewares; change its manifest or its chart's values likewise";
-                let mut notes = vec![note.to_owned()];
-                if widens && widen_prefixes(&mut ingress) {
-                    notes.push(format!(
-                        "its Prefix paths become {STRING_PREFIX}, to protect all that they did in Traefik"
-                    ));
-                }
-                self.add_effects(ingress.clone(), effects, notes, args);
-                return Some(ingress);
-            }
-            // Its annotation is an objection already, and blocks its paths.
-            Err(error) if original.annotation(MIDDLEWARES).is_some_and(|own| !own.trim().is_empty()) => {
-                self.rewrite.notes.entry(title(original)).or_default().push(format!("Warning: {error:#}"));
-            }
-            Err(error) => {
-                let text = format!("it would be served without the middlewares of its entry point: {error:#}");
-                self.rewrite.add_objection(title(original), Objection::exposure("entry-point", text));
-            }
-        }
-        None
+fn own_class<'a>(route: &'a Object, spec: &'a Spec) -> Option<&'a str> {
+    spec.ingress_class_name.as_deref().or(route.annotation("kubernetes.io/ingress.class"))
+}
+
+fn unserved(cause: String) -> Objection {
+    Objection::exposure("unserved", format!("Traefik did not serve it, because {cause}"))
+}
+
+/// What follows for an Ingress whose middlewares cannot be converted.
+fn unconverted(original: &Object, error: &anyhow::Error, notes: &mut Vec<String>) -> Effects {
+    let mut effects = Effects::default();
+    if original.annotation(MIDDLEWARES).is_some_and(|own| !own.trim().is_empty()) {
+        // That annotation is an objection already, and blocks its paths.
+        notes.push(format!("Warning: {error:#}"));
+    } else {
+        let text = format!("it would be served without the middlewares of its entry point: {error:#}");
+        effects.objections.push(Objection::exposure("entry-point", text));
     }
+    effects
+}
+
+/// Such a route may have taken the HTTP requests of any other route for its hosts.
+fn redirected_hosts(front: &Front, selection: &Selection, args: &ImportArgs) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    for object in selection.source.iter().filter(|object| is_kind(object, "IngressRoute")) {
+        let Ok(spec) = decode::<Spec>(&object.json()["spec"]) else { continue };
+        let converter = Converter { object, spec: &spec, class: CLASS, front, selection, args };
+        let routes = spec.routes.iter().filter(|route| converter.only_redirects(route));
+        hosts.extend(routes.flat_map(|route| rule::parse(&route.rule)).map(|found| found.host.unwrap_or_default()));
+    }
+    hosts
 }
 
 /// What may have refused a client of an Ingress with these middlewares.
@@ -302,15 +353,17 @@ fn widen_prefixes(ingress: &mut Object) -> bool {
     })
 }
 
-/// Whether Traefik may have served an Ingress.
-pub fn was_served(ingress: &Object, selection: &Selection) -> bool {
-    let Some(class) = Mapping::classes(ingress).first().copied() else { return true };
-    selection.find("IngressClass", "", class).map_or(class.contains(CLASS), is_class)
+/// The titles of the Ingresses that Traefik may have served.
+pub fn served_ingresses(selection: &Selection) -> BTreeSet<String> {
+    let front = Front::new(selection);
+    let ingresses = selection.of_kind("Ingress");
+    ingresses.filter(|ingress| Provider::from_ingress(ingress, &front, selection).is_some()).map(title).collect()
 }
 
 /// The Ingress with annotations in place of these middlewares.
 fn annotate(
     ingress: &Object,
+    provider: Provider,
     names: &[String],
     entry_points: &[String],
     selection: &Selection,
@@ -329,12 +382,16 @@ fn annotate(
         "it only redirects to HTTPS, which Kubus does by itself; --exclude it"
     );
     let mut ingress = ingress.clone();
-    // Traefik has ignored these, and they could waive or replace the new ones.
-    let ignored = ingress.annotations().map(|(key, _)| key).find(|key| {
-        key.strip_prefix(PREFIX)
-            .is_some_and(|name| name.starts_with("auth-") || name.ends_with("list-source-range") || name == "satisfy")
+    let conflict = ingress.annotations().find(|(key, value)| {
+        let name = key.strip_prefix(PREFIX).unwrap_or_default();
+        // These could waive or replace the new ones.
+        let is_access = name.starts_with("auth-") || name.ends_with("list-source-range") || name == "satisfy";
+        let is_replaced = name != FORCE_HTTPS && effects.annotations.get(name).is_some_and(|new| new != *value);
+        (is_access && effects.restricts_access()) || (is_replaced && provider == Provider::Nginx)
     });
-    ensure!(ignored.is_none(), "it has {} too", ignored.map_or("", String::as_str));
+    if let Some((key, _)) = conflict {
+        bail!("it has {key} too");
+    }
     ingress.remove(&["metadata", "annotations"], &[MIDDLEWARES]);
     effects.keyed().for_each(|(key, value)| ingress.annotate(&key, value));
     Ok((ingress, effects))

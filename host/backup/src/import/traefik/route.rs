@@ -1,5 +1,7 @@
 //! Turns one route of an IngressRoute into an Ingress. An unknown field may restrict access, so it fails. Pure.
 
+use super::backend::{self, Upstream, is_default_transport};
+use super::defaults::order_certificate;
 use super::entry::STRING_PREFIX;
 use super::front::{self, Front, HTTP_ENTRY_POINTS, is_usual};
 use super::middleware::{self, Effects, FORCE_HTTPS, Reference};
@@ -11,7 +13,6 @@ use crate::mapping::Object;
 use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kubus_api::acme::REQUEST_KEY;
 use kubus_client::HasMetadata;
 use kubus_proto::ingress_annotations;
 use serde::Deserialize;
@@ -160,7 +161,7 @@ impl Converter<'_> {
         }
         let mut effects = self.effects(route)?;
         let mut notes = Vec::new();
-        let backend = self.backend(route, &mut effects, &mut notes)?;
+        let backend = self.backend(route, &mut effects)?;
         if self.spec.tls.is_some()
             || entry_points.iter().all(|name| is_usual(name) && !HTTP_ENTRY_POINTS.contains(&name.as_str()))
         {
@@ -193,7 +194,7 @@ impl Converter<'_> {
         if !annotations.is_empty() {
             ingress["metadata"]["annotations"] = json!(annotations);
         }
-        self.add_tls(&mut ingress, name, &matches, &effects, &mut notes)?;
+        self.add_tls(&mut ingress, &matches, &effects, &mut notes)?;
         kubus_manifest::remove_nulls(&mut ingress);
         let ingress = Object::from(ingress);
         if let Some(invalid) = ingress.typed::<Ingress>().into_iter().flat_map(ingress_annotations::unsupported).next()
@@ -206,7 +207,6 @@ impl Converter<'_> {
     fn add_tls(
         &self,
         ingress: &mut Value,
-        name: &str,
         matches: &[Match],
         effects: &Effects,
         notes: &mut Vec<String>,
@@ -215,17 +215,12 @@ impl Converter<'_> {
         let tls = self.spec.tls.as_ref().unwrap_or(&absent);
         check_known(&tls.other, &["domains", "store"], "tls.")?;
         let hosts: BTreeSet<&str> = matches.iter().filter_map(|found| found.host.as_deref()).collect();
+        let has_resolver = !tls.cert_resolver.is_empty()
+            || (self.spec.tls.is_none() && self.front.has_resolver(&self.spec.entry_points));
         if !tls.secret_name.is_empty() {
             ingress["spec"]["tls"] = json!([{"secretName": tls.secret_name}]);
-        } else if !tls.cert_resolver.is_empty() && !hosts.is_empty() {
-            let secret = format!("{name}-tls");
-            ensure!(
-                self.selection.find("Secret", self.object.namespace(), &secret).is_none(),
-                "the Secret {secret} exists"
-            );
-            ingress["spec"]["tls"] = json!([{"secretName": secret}]);
-            ingress["metadata"]["annotations"][REQUEST_KEY] = json!("true");
-            notes.push("Kubus orders its certificate, once you have run `kubus up --acme-email`".to_owned());
+        } else if has_resolver && !hosts.is_empty() {
+            notes.push(order_certificate(ingress, self.selection)?);
         } else if effects.annotations.contains_key(FORCE_HTTPS) {
             notes.push(
                 "Warning: Traefik's default certificate is not imported; give it an entry in spec.tls".to_owned(),
@@ -239,7 +234,7 @@ impl Converter<'_> {
         Ok(())
     }
 
-    fn backend(&self, route: &Route, effects: &mut Effects, notes: &mut Vec<String>) -> anyhow::Result<Value> {
+    fn backend(&self, route: &Route, effects: &mut Effects) -> anyhow::Result<Value> {
         let namespace = self.object.namespace();
         let [service] = route.services.as_slice() else { bail!("a path of an Ingress has exactly one Service") };
         let backend: Backend = decode(service).context("its Service")?;
@@ -265,20 +260,12 @@ impl Converter<'_> {
             IntOrString::Int(number) => declared.port == *number,
             IntOrString::String(name) => declared.name.as_ref() == Some(name),
         });
-        // Traefik guesses the scheme from the Service's port.
-        let is_https = declared
-            .is_some_and(|port| port.port == 443 || port.name.as_deref().is_some_and(|name| name.starts_with("https")));
-        match backend.scheme.as_deref().unwrap_or(if is_https { "https" } else { "http" }) {
-            "http" => {}
-            "h2c" => effects.set("backend-protocol", "GRPC")?,
-            "https" => {
-                effects.set("backend-protocol", "HTTPS")?;
-                if backend.servers_transport.is_none() {
-                    notes.push("Warning: its pods' certificate is verified only with proxy-ssl-verify".to_owned());
-                }
-            }
-            scheme => bail!("its Service has the scheme {scheme}"),
+        let has_transport = backend.servers_transport.is_some();
+        let upstreams = [Upstream { port: declared, scheme: backend.scheme.as_deref(), has_transport }];
+        if let Some(protocol) = backend::protocol(&upstreams)? {
+            effects.set(backend::PROTOCOL, protocol)?;
         }
+        effects.objections.extend(backend::verification(&upstreams, self.front));
         if home != namespace {
             let alias = self.alias(home, name, effects)?;
             let port = declared.with_context(|| format!("the port of {name} was not found; export {home} too"))?.port;
@@ -307,9 +294,4 @@ impl Converter<'_> {
         effects.services.push((home.to_owned(), name.to_owned()));
         Ok(alias)
     }
-}
-
-/// Whether a ServersTransport asks for what Kubus does anyway.
-pub fn is_default_transport(transport: &Object) -> bool {
-    transport.json()["spec"] == json!({"insecureSkipVerify": true})
 }

@@ -5,8 +5,15 @@ use k8s_openapi::api::core::v1::Container;
 const VARIABLE_PREFIX: &str = "traefik_";
 /// Traefik finds a file of these names by itself, and then ignores its arguments.
 const FILES: [&str; 4] = ["/etc/traefik", "/traefik.toml", "/traefik.yaml", "/traefik.yml"];
-/// The providers that read Kubernetes' objects, and the settings that all providers share.
-const KNOWN_PROVIDERS: [&str; 3] = ["kubernetes", "providersthrottleduration", "precedence"];
+/// The providers whose routes the import reads, and the settings that all providers share.
+const KNOWN_PROVIDERS: [&str; 6] = [
+    "kubernetescrd",
+    "kubernetesgateway",
+    "kubernetesingress",
+    "kubernetesingressnginx",
+    "precedence",
+    "providersthrottleduration",
+];
 
 pub struct Setting {
     /// In lower case, such as `entrypoints.web.address`.
@@ -35,6 +42,8 @@ pub struct Settings {
     pub all: Vec<Setting>,
     /// Each place with further settings or routes, which the import cannot read.
     pub unread: Vec<String>,
+    /// Whether one of those may have entry points and providers too.
+    pub is_partial: bool,
 }
 
 impl Settings {
@@ -63,18 +72,35 @@ impl Settings {
         if is_certain && container.env_from.iter().flatten().next().is_some() {
             settings.unread.push("its envFrom".to_owned());
         }
-        for Setting { key, origin, .. } in &settings.all {
-            let is_other_provider = |name: &str| !KNOWN_PROVIDERS.iter().any(|known| name.starts_with(known));
-            if key == "configfile" || key.strip_prefix("providers.").is_some_and(is_other_provider) {
-                settings.unread.push(origin.clone());
-            }
-        }
+        let files = settings.all.iter().filter(|setting| setting.key == "configfile");
+        settings.unread.extend(files.map(|setting| setting.origin.clone()));
         let mounts = container.volume_mounts.iter().flatten().map(|mount| mount.mount_path.trim_end_matches('/'));
         settings.unread.extend(mounts.filter(|path| FILES.iter().any(|file| path.ends_with(file))).map(str::to_owned));
         if settings.all.is_empty() && settings.unread.is_empty() {
             settings.unread.push("a file in its image".to_owned());
         }
+        settings.is_partial = !settings.unread.is_empty();
+        for Setting { key, origin, .. } in &settings.all {
+            let provider = key.strip_prefix("providers.").and_then(|rest| rest.split(['.', '[']).next());
+            if provider.is_some_and(|name| !KNOWN_PROVIDERS.contains(&name)) {
+                settings.unread.push(origin.clone());
+            }
+        }
         settings
+    }
+
+    /// An empty value is none.
+    pub fn value(&self, key: &str) -> Option<&str> {
+        let found = self.all.iter().find(|setting| setting.key == key && !setting.value.is_empty());
+        found.map(|setting| setting.value.as_str())
+    }
+
+    /// Whether a section is on, which any of its settings causes.
+    pub fn has_section(&self, key: &str) -> bool {
+        let is_inside = |setting: &Setting| {
+            setting.key.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        self.all.iter().any(is_inside) && !self.value(key).is_some_and(|value| value.eq_ignore_ascii_case("false"))
     }
 
     pub fn is_on(&self, key: &str) -> bool {

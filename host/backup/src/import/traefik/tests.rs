@@ -6,23 +6,23 @@ use crate::import::tests::{assert_plan, with_plan};
 use crate::mapping::Object;
 use serde_json::{Value, json};
 
-const HOST: &str = "Host(`a.test`)";
+pub(super) const HOST: &str = "Host(`a.test`)";
 const ADMIN: &str = "Host(`a.test`) && PathPrefix(`/admin`)";
-const CONTAINER: &str = "/spec/template/spec/containers/0";
+pub(super) const CONTAINER: &str = "/spec/template/spec/containers/0";
 const GUARD: &str = "middlewares=edge-lan@kubernetescrd";
 const SSO: &str = "http://sso.edge.svc.cluster.local:9000/verify";
 
-fn custom(kind: &str, name: &str, spec: Value) -> Value {
+pub(super) fn custom(kind: &str, name: &str, spec: Value) -> Value {
     json!({"apiVersion": "traefik.io/v1alpha1", "kind": kind, "metadata": {"name": name, "namespace": "shop"}, "spec": spec})
 }
 
-fn route(name: &str, rule: &str, middlewares: &[&str]) -> Value {
+pub(super) fn route(name: &str, rule: &str, middlewares: &[&str]) -> Value {
     let middlewares = Vec::from_iter(middlewares.iter().map(|name| json!({"name": name})));
     let route = json!({"match": rule, "middlewares": middlewares, "services": [{"name": "web", "port": 80}]});
     custom("IngressRoute", name, json!({"entryPoints": ["websecure"], "routes": [route]}))
 }
 
-fn with(mut object: Value, parent: &str, key: &str, value: Value) -> Value {
+pub(super) fn with(mut object: Value, parent: &str, key: &str, value: Value) -> Value {
     object.pointer_mut(parent).expect("a parent")[key] = value;
     object
 }
@@ -50,7 +50,7 @@ pub fn stock() -> [Value; 2] {
 }
 
 /// The stock Deployment with further arguments.
-fn traefik(arguments: &str) -> Value {
+pub(super) fn traefik(arguments: &str) -> Value {
     let [mut deployment, _] = stock();
     let list = deployment.pointer_mut(&format!("{CONTAINER}/args")).and_then(Value::as_array_mut).expect("arguments");
     list.extend(arguments.split(' ').map(Value::from));
@@ -58,7 +58,7 @@ fn traefik(arguments: &str) -> Value {
 }
 
 /// `rule` is `HOST/PATH`, and then a path type if that is not `Prefix`. `annotations` are like `priority=9`.
-fn ingress(name: &str, rule: &str, annotations: &[&str]) -> Value {
+pub(super) fn ingress(name: &str, rule: &str, annotations: &[&str]) -> Value {
     let (rule, path_type) = rule.split_once(' ').unwrap_or((rule, "Prefix"));
     let (host, path) = rule.split_at(rule.find('/').expect("a path"));
     let pairs = annotations.iter().map(|pair| pair.split_once('=').expect("a value"));
@@ -72,7 +72,7 @@ fn ingress(name: &str, rule: &str, annotations: &[&str]) -> Value {
 }
 
 /// With a Service, a password file, the CRDs, the middleware `lan`, and the stock parts of Traefik that `objects` lack.
-fn source(objects: &[Value]) -> Vec<Value> {
+pub(super) fn source(objects: &[Value]) -> Vec<Value> {
     let definitions = ["IngressRoute", "Middleware"].map(|kind| {
         json!({"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": kind},
             "spec": {"group": "traefik.io", "names": {"kind": kind, "plural": format!("{}s", kind.to_lowercase())}}})
@@ -94,10 +94,14 @@ fn source(objects: &[Value]) -> Vec<Value> {
     [&definitions[..], &others[..], &traefik, objects].concat()
 }
 
-fn converted(objects: &[Value]) -> String {
+pub(super) fn converted(objects: &[Value]) -> String {
+    converted_with(objects, "--allow-unsupported")
+}
+
+pub(super) fn converted_with(objects: &[Value], flags: &str) -> String {
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
     let objects = source(objects).into_iter().chain([namespace]).map(Object::from).collect();
-    with_plan(objects, "-f export --allow-unsupported", &[], manifests::render)
+    with_plan(objects, &format!("-f export {flags}"), &[], manifests::render)
 }
 
 #[test]
@@ -248,14 +252,6 @@ fn prefix_is_added_only_for_a_whole_host() {
     let middleware = custom("Middleware", "m", json!({"addPrefix": {"prefix": "/site"}}));
     assert!(converted(&[route("web", HOST, &["m"]), middleware.clone()]).contains("/site$request_uri?"));
     assert_eq!(converted(&[route("web", ADMIN, &["m"]), middleware]), "");
-}
-
-#[test]
-fn policy_that_admitted_only_traefik_gets_a_warning() {
-    let peer = json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "traefik"}}});
-    let policy = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
-        "metadata": {"name": "web", "namespace": "shop"}, "spec": {"podSelector": {}, "ingress": [{"from": [peer]}]}});
-    assert_plan(&source(&[route("web", HOST, &[]), policy]), "", "admit the built-in controller");
 }
 
 #[test]
