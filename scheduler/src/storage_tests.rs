@@ -305,6 +305,20 @@ fn sized_claim_fits_where_its_image_does() {
 }
 
 #[test]
+fn thin_claim_needs_a_node_with_btrfs_if_the_cluster_has_one() {
+    let thin_class = with(class(LOCAL_PROVISIONER), &["parameters", "enforceSize"], json!("auto"));
+    let node = |name, formats: &[&str]| annotated(plain_node(name), CAPACITY, &json!({"formats": formats}).to_string());
+    let on_first = |nodes: &[Value]| verdict(&[nodes, &[thin_class.clone(), claim("x", "2Gi")]].concat(), &["x"]);
+    assert_eq!(on_first(&[node("n1", &[])]), FITS);
+    assert_eq!(on_first(&[node_with_space(0, 0), sized_volume("other", "2Gi", "host")]), FITS);
+    let cordoned = with(node("n2", &["btrfs"]), &["spec", "unschedulable"], json!(true));
+    let mut bed = Bed::new(&[node("n1", &[]), cordoned, thin_class.clone(), claim("x", "2Gi")]);
+    bed.see(&using("p", &["x"]).json);
+    let refusal = bed.decide().concat();
+    assert!(refusal.contains("lack the tools or the kernel support for btrfs"), "{refusal}");
+}
+
+#[test]
 fn last_space_goes_to_one_pod_and_the_other_is_retried_when_there_is_more() {
     let releases: [fn(&mut Bed); 2] = [
         |bed| bed.see(&node_with_space(4, 0)),

@@ -260,7 +260,7 @@ pub struct Class {
     pub(crate) provisioner: Arc<str>,
     /// The format of its volumes with the mode `Filesystem`, if it enforces their size.
     sized_format: Option<Format>,
-    /// Whether those volumes reserve nothing, and can be on any node.
+    /// Whether those volumes reserve nothing.
     is_thin: bool,
 }
 
@@ -292,6 +292,11 @@ impl Class {
     pub(crate) fn format_for(&self, claim: &Claim) -> Option<Format> {
         let format = self.sized_format?;
         if claim.is_block { Some(Format::Block) } else { (!self.is_thin).then_some(format) }
+    }
+
+    /// Whether its volumes with the mode `Filesystem` are thin Btrfs images.
+    pub(crate) fn gives_thin(&self) -> bool {
+        self.is_thin && self.sized_format.is_some()
     }
 
     /// Whether a volume can be provisioned for `node`.

@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kubus_proto::kinds::{node, persistent_volume, persistent_volume_claim, storage_class};
+use kubus_proto::sized_volumes::supports_thin;
 use kubus_proto::storage::{CLASS_ANNOTATION, LOCAL_PROVISIONER, class_of_claim, class_of_volume};
 use serde_json::json;
 use std::cmp::Reverse;
@@ -101,6 +102,8 @@ pub struct Observed<'a> {
     pub default_class: Option<Arc<StorageClass>>,
     /// The node that its first pod goes to.
     pub node: Option<Arc<Node>>,
+    /// Whether any node can have thin volumes. It reads all nodes.
+    pub has_thin_node: &'a dyn Fn() -> bool,
     /// Lookup results.
     pub live: &'a Live,
     /// Own writes the caches do not show yet.
@@ -119,11 +122,13 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
         return Plan::nothing();
     }
     let node = selected.and_then(|node| o.caches.nodes.get(&Key::new("", node)));
+    let has_thin_node = || o.caches.nodes.all().iter().any(|node| supports_thin(node) == Some(true));
     let observed = Observed {
         volumes: o.caches.persistent_volumes.all(),
         class: o.caches.storage_classes.get(&Key::new("", class_of_claim(&claim))),
         default_class: names_no_class(&claim).then(|| default_class(o.caches.storage_classes.all())).flatten(),
         node,
+        has_thin_node: &has_thin_node,
         live: o.live,
         in_flight: o.in_flight,
     };

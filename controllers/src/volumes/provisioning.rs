@@ -130,6 +130,11 @@ fn try_provision(
     let format = match format {
         Some(thin) if gives_thin(class, thin) => match supports_thin(node) {
             Some(true) => format,
+            // A directory has no standby, so the claim becomes one only if no node can do better.
+            Some(false) if (observed.has_thin_node)() => {
+                let why = format!("node {selected} lacks root, btrfs-progs or loop devices; run `kubus doctor` there");
+                return Err(reschedule(claim, why, plan));
+            }
             Some(false) => {
                 plan.events.push(without_size(claim, selected));
                 None
@@ -167,7 +172,7 @@ fn try_provision(
 
 fn without_size(claim: &PersistentVolumeClaim, node: &str) -> EventDraft {
     let message = format!(
-        "the claim is a directory without a size limit or live snapshots, since node {node} lacks root, btrfs-progs or \
+        "the claim is a directory without a size limit or a standby, since node {node} lacks root, btrfs-progs or \
          loop devices; add those, and run: kubus volume convert {} -n {}",
         object::name(&claim.metadata),
         object::namespace(&claim.metadata)

@@ -34,7 +34,7 @@ fn volume_has_the_format_size_and_path_of_its_class() {
 }
 
 #[test]
-fn thin_claim_reserves_nothing_and_is_a_directory_only_on_a_node_that_reports_no_support() {
+fn thin_claim_reserves_nothing_and_is_a_directory_only_if_no_node_supports_it() {
     let mut cluster = cluster();
     add_claim(&mut cluster, "large", "auto", "100Gi", Some("n1"), json!({}));
     add_claim(&mut cluster, "reserved", "btrfs", "10Gi", Some("n1"), json!({}));
@@ -45,6 +45,12 @@ fn thin_claim_reserves_nothing_and_is_a_directory_only_on_a_node_that_reports_no
     add_claim(&mut cluster, "early", "auto", "1Gi", Some("n2"), json!({}));
     assert_eq!(cluster.list(&persistent_volume::ROW).len(), 2);
     cluster.patch(&node::ROW, "", "n2", annotations(json!({REPORTS_CAPACITY: "false"})));
+    cluster.settle();
+    assert_event(&mut cluster, "node n2 lacks root, btrfs-progs or loop devices");
+    assert_eq!(claim(&cluster, "early")["metadata"]["annotations"][SELECTED_NODE], Value::Null);
+    assert_eq!(cluster.list(&persistent_volume::ROW).len(), 2);
+
+    cluster.patch(&node::ROW, "", "n1", annotations(json!({CAPACITY: json!({"formats": []}).to_string()})));
     add_claim(&mut cluster, "plain", "auto", "1Gi", Some("n2"), json!({}));
     assert_event(&mut cluster, "a directory without a size limit");
     assert_eq!(volume(&cluster, "plain")["metadata"]["annotations"][FORMAT], Value::Null);

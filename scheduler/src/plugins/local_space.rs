@@ -19,10 +19,16 @@ pub(super) struct Image {
 }
 
 impl Image {
-    /// `None` unless the claim's class reserves its size.
+    /// `None` if the claim becomes a directory. A thin image reserves no bytes.
     pub(super) fn for_claim(snapshot: &Snapshot, claim: &Claim) -> Option<Self> {
-        let format = snapshot.object_cache().classes.get(&claim.class)?.format_for(claim)?;
-        Some(Self { format, bytes: format.image_bytes(u64::try_from(claim.bytes).unwrap_or(0)) })
+        let class = snapshot.object_cache().classes.get(&claim.class)?;
+        if let Some(format) = class.format_for(claim) {
+            return Some(Self { format, bytes: format.image_bytes(u64::try_from(claim.bytes).unwrap_or(0)) });
+        }
+        // A directory has no standby, so a thin claim becomes one only if no node can do better.
+        let mut capacities = snapshot.storage_cache().local_capacities.iter();
+        let is_thin = class.gives_thin() && capacities.any(|(_, capacity)| capacity.supports(Format::Btrfs));
+        is_thin.then_some(Self { format: Format::Btrfs, bytes: 0 })
     }
 }
 
@@ -103,7 +109,7 @@ impl LocalSpace {
         }
         let requested = images.iter().map(|image| image.bytes).fold(0, u64::saturating_add);
         let needed = reserved_bytes.saturating_add(requested);
-        if needed <= capacity.bytes {
+        if requested == 0 || needed <= capacity.bytes {
             return None;
         }
         let free = capacity.bytes.saturating_sub(*reserved_bytes);

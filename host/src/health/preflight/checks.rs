@@ -1,7 +1,8 @@
 //! Evaluates the preflight checks from the facts of a host. Performs no I/O.
 
-use super::facts::Facts;
+use super::facts::{Btrfs, Facts};
 use crate::config::network::{PodBackend, overlap};
+use crate::config::settings::BuiltIn;
 use crate::config::spec::ClusterSpec;
 use std::io::{self, ErrorKind};
 
@@ -56,6 +57,10 @@ pub fn evaluate(spec: &ClusterSpec, facts: &Facts) -> Vec<Check> {
     if let Some(version) = &facts.docker {
         checks.extend([docker(version, facts), privileges(spec, facts), cidrs(spec, facts)]);
         checks.extend(kernel(facts));
+        // Without root, the check of the privileges says what claims lack.
+        if facts.is_privileged && !spec.settings.disabled.contains(&BuiltIn::LocalStorage) {
+            checks.push(btrfs(facts));
+        }
     }
     checks
 }
@@ -148,8 +153,8 @@ fn privileges(spec: &ClusterSpec, facts: &Facts) -> Check {
         Level::Error.of("privileges", "--pod-cidr needs root").fix("run this command with sudo")
     } else {
         let finding = "not root: Services, cluster DNS and NetworkPolicy are off; pods run unless a policy selects them; \
-             Secrets are written to disk, and NFS, CSI and device plugins are off. A cluster that is created with \
-             --in-docker needs no root";
+             Secrets are written to disk; claims have no size limit, checksums or standby; and NFS, CSI and device plugins are \
+             off. A cluster that is created with --in-docker needs no root";
         Level::Warning.of("privileges", finding).fix(&facts.root_command)
     }
 }
@@ -169,6 +174,21 @@ fn cidrs(spec: &ClusterSpec, facts: &Facts) -> Check {
         "cidrs",
         format!("Services {services}, pods {}", pods.map_or("on Docker's bridge".to_owned(), |cidr| cidr.to_string())),
     )
+}
+
+fn btrfs(facts: &Facts) -> Check {
+    const EFFECT: &str = "so a claim on this host can have no size limit and no standby";
+    match facts.btrfs {
+        Btrfs::Available => Level::Ok.of("btrfs", "available"),
+        Btrfs::LacksTools => {
+            // A host that has a cluster must still start, as in an upgrade.
+            let level = if facts.is_new { Level::Error } else { Level::Warning };
+            level.of("btrfs", format!("tools are missing, {EFFECT}")).fix("sudo apt install btrfs-progs mount")
+        }
+        Btrfs::LacksKernelSupport => Level::Warning
+            .of("btrfs", format!("the kernel lacks Btrfs or loop devices, {EFFECT}"))
+            .fix("install btrfs-progs, and a kernel with the modules btrfs and loop"),
+    }
 }
 
 fn kernel(facts: &Facts) -> [Check; 3] {
@@ -205,6 +225,7 @@ mod tests {
 
     fn healthy() -> Facts {
         Facts {
+            is_new: true,
             nats: Ok("nats-server".into()),
             docker: Some(Ok("28".to_owned())),
             docker_socket: "docker.sock".into(),
@@ -215,6 +236,7 @@ mod tests {
             root_command: "sudo kubus restart".to_owned(),
             missing_packages: Vec::new(),
             has_bridge_netfilter: true,
+            btrfs: Btrfs::Available,
             has_memory_cgroup: true,
             foreign_addresses: Vec::new(),
             taken_ports: Vec::new(),
@@ -236,6 +258,10 @@ mod tests {
             (Facts { docker: Some(Err(ErrorKind::PermissionDenied.into())), ..healthy() }, Level::Error, "usermod"),
             (Facts { docker: Some(Err(ErrorKind::NotFound.into())), ..healthy() }, Level::Error, "start docker"),
             (Facts { is_privileged: false, ..healthy() }, Level::Warning, "sudo kubus restart"),
+            (Facts { is_privileged: false, btrfs: Btrfs::LacksTools, ..healthy() }, Level::Warning, "or standby"),
+            (Facts { btrfs: Btrfs::LacksTools, ..healthy() }, Level::Error, "apt install btrfs-progs"),
+            (Facts { btrfs: Btrfs::LacksTools, is_new: false, ..healthy() }, Level::Warning, "apt install btrfs-progs"),
+            (Facts { btrfs: Btrfs::LacksKernelSupport, ..healthy() }, Level::Warning, "modules btrfs and loop"),
             (Facts { missing_packages: vec!["nftables"], ..healthy() }, Level::Error, "apt install nftables"),
             (Facts { has_bridge_netfilter: false, ..healthy() }, Level::Error, "modprobe"),
             (Facts { has_memory_cgroup: false, ..healthy() }, Level::Warning, "cgroup_enable"),

@@ -9,6 +9,7 @@ use ipnet::Ipv4Net;
 use kubus_os::docker::{ContextError, context_socket, default_socket};
 use kubus_os::facts::{BRIDGE_NETFILTER, can_manage_network, find_tool};
 use kubus_os::subprocess::{self, QUERY_TIMEOUT};
+use kubus_proto::sized_volumes::Format;
 use std::fs::read_to_string;
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
@@ -32,7 +33,17 @@ const CA_BUNDLES: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
+/// Whether a node agent that runs as root can give claims Btrfs images.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Btrfs {
+    Available,
+    LacksTools,
+    LacksKernelSupport,
+}
+
 pub struct Facts {
+    /// Whether the home has no cluster yet.
+    pub is_new: bool,
     pub nats: Result<PathBuf, String>,
     /// The daemon's version; `None` if the cluster needs no daemon here.
     pub docker: Option<io::Result<String>>,
@@ -45,6 +56,7 @@ pub struct Facts {
     pub missing_packages: Vec<&'static str>,
     /// Loaded, or available to `modprobe`.
     pub has_bridge_netfilter: bool,
+    pub btrfs: Btrfs,
     pub has_memory_cgroup: bool,
     pub has_shared_root: bool,
     pub has_ca_certificates: bool,
@@ -80,6 +92,7 @@ impl Facts {
         // sudo resets PATH.
         let variable = nats.as_ref().map(|path| format!("KUBUS_NATS_SERVER={} ", quoted(path))).unwrap_or_default();
         Self {
+            is_new,
             nats,
             docker: spec.runs_containers().then(|| docker_version(&docker_socket)),
             docker_socket,
@@ -93,6 +106,7 @@ impl Facts {
                 .map(|(_, package)| *package)
                 .collect(),
             has_bridge_netfilter: Path::new(BRIDGE_NETFILTER).exists() || can_load("br_netfilter"),
+            btrfs: btrfs(),
             has_memory_cgroup: Path::new("/sys/fs/cgroup/memory").exists()
                 || read_to_string("/sys/fs/cgroup/cgroup.controllers").is_ok_and(|all| all.contains("memory")),
             has_shared_root: read_to_string("/proc/self/mountinfo").is_ok_and(|table| has_shared_root(&table)),
@@ -126,6 +140,15 @@ fn docker_version(socket: &Path) -> io::Result<String> {
 fn has_shared_root(table: &str) -> bool {
     let root = table.lines().rfind(|line| line.split(' ').nth(4) == Some("/"));
     root.is_some_and(|line| line.contains(" shared:") || line.contains(" master:"))
+}
+
+fn btrfs() -> Btrfs {
+    if kubus_volumes::supported_formats().contains(&Format::Btrfs) {
+        return Btrfs::Available;
+    }
+    let file_systems = read_to_string("/proc/filesystems").unwrap_or_default();
+    let has_driver = file_systems.split_whitespace().any(|name| name == "btrfs") || can_load("btrfs");
+    if has_driver && Path::new("/dev/loop-control").exists() { Btrfs::LacksTools } else { Btrfs::LacksKernelSupport }
 }
 
 fn can_load(module: &str) -> bool {

@@ -13,7 +13,7 @@ use checks::{Check, Level};
 use facts::Facts;
 
 /// The checks of the software that Kubus needs.
-const OF_SOFTWARE: [&str; 4] = ["nats-server", "docker", "tools", "br_netfilter"];
+const OF_SOFTWARE: [&str; 5] = ["nats-server", "docker", "tools", "br_netfilter", "btrfs"];
 
 /// Prints warnings and errors, and fails on an error. A supervised host starts anyway: at boot, Docker or the address may
 /// still be on their way, and the components retry.
