@@ -23,6 +23,7 @@ pub static CONTROLLERS: &[&Controller] = &[
     &volumes::phases::CONTROLLER,
     &volumes::protection::CLAIMS,
     &volumes::protection::VOLUMES,
+    &volumes::standard_class::CONTROLLER,
     &volumes::unused::CONTROLLER,
     &snapshots::binding::CONTROLLER,
     &snapshots::contents::CONTROLLER,

@@ -13,6 +13,7 @@ pub mod phases;
 pub mod protection;
 pub(crate) mod provisioning;
 pub(crate) mod room;
+pub(crate) mod standard_class;
 pub mod unused;
 
 #[cfg(test)]
