@@ -1,4 +1,4 @@
-//! The lines of `kubus status` about claims: those on nodes that are down, and those whose standbys fail.
+//! The lines of `kubus status` about claims: those on nodes that are down, and those whose standbys fail or are missing.
 
 use crate::fetch::Fetcher;
 use crate::rules::outlook::protection;
@@ -34,7 +34,8 @@ fn lines(view: &View, down_nodes: &[String]) -> Vec<String> {
     let warnings = protection::suspects(view).into_iter().filter_map(|claim| {
         // A finding with a cause is that of a standby's node, which has its own line.
         let finding = protection::of_claim(view, claim).filter(|own| own.is_unhealthy() && own.cause.is_none())?;
-        Some(format!("claim {}/{} {}", claim.namespace(), claim.name(), finding.summary))
+        let next = finding.next.as_ref().map(|command| format!("; run: {command}")).unwrap_or_default();
+        Some(format!("claim {}/{} {}{next}", claim.namespace(), claim.name(), finding.summary))
     });
     lines.extend(warnings.take(OBJECTS_LIMIT));
     lines

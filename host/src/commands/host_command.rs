@@ -30,8 +30,8 @@ pub enum HostCommand {
     /// Restart this host's components one at a time, using the currently installed binaries
     Restart,
     Rotate(RotateArgs),
-    /// Show processes, Raft members, store size, last backup and certificate expiry; exits with 1 if anything is
-    /// unhealthy
+    /// Show processes, Raft members, store size, last backup and certificate expiry; exits with 1 if the cluster is
+    /// unhealthy or data is at risk, but not if only an application fails
     Status,
     /// Restart crashed processes, renew credentials and rotate logs; `kubus up` runs this in the background
     Supervise {

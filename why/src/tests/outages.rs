@@ -15,6 +15,7 @@ const STANDBY_NODE: usize = 3;
 const SET: usize = 4;
 const POD: usize = 5;
 const LEDGER: usize = 6;
+const VOLUME: usize = 7;
 
 /// The StatefulSet `db`, whose claim is on n1 and has a standby on n2.
 fn site(patches: &[(usize, &str)]) -> Fake {
@@ -178,6 +179,8 @@ async fn standby_is_a_warning_if_it_is_behind_or_defeats_automatic_failover() {
         assert_eq!(lines.len(), usize::from(expected.starts_with("persistent")), "{lines:?}");
     }
     assert_eq!(verdict(&notification(site(&[no_node]), CLAIM).await), "persistentvolumeclaim/d NoStandby");
+    let unsuitable = notification(site(&[(STANDBY, "spec: {obstacle: NoSuitableNode}")]), CLAIM).await;
+    assert!(unsuitable.summary.starts_with("has a standby on n2, which has no room"), "{}", unsuitable.summary);
     let behind = site(&[(STANDBY, BEHIND)]);
     assert!(behind.explain().await.summary.contains("the last 5m"));
     assert!(behind.explain().await.summary.ends_with(": disk full"));
@@ -191,6 +194,49 @@ async fn directory_claim_that_asks_for_automatic_failover_is_a_warning() {
     let report = site(&[without_standby, (CLAIM, AUTOMATIC)]).explain().await;
     assert_eq!(verdict(&report), "persistentvolumeclaim/d FailoverUnavailable");
     assert_eq!(verdict(&site(&[without_standby]).explain().await), "Healthy");
+}
+
+#[tokio::test]
+async fn claim_without_the_standby_that_its_class_promises_is_reported() {
+    const BTRFS: &str = r#"metadata: {annotations: {kubus.io/local-capacity: '{"formats": ["btrfs"]}'}}"#;
+    const NO_TOOLS: &str = "metadata: {annotations: {kubus.io/local-capacity: '{}'}}";
+    const NO_ROOT: &str = "metadata: {}";
+    const SIMULATED: &str = "status: {nodeInfo: {containerRuntimeVersion: 'sim://0.1.0'}}";
+    const THIN: &str = "parameters: {enforceSize: auto}";
+    const DECLINED: (usize, &str) = (CLAIM, "metadata: {annotations: {kubus.io/failover: none}}");
+    const IMAGE: (usize, &str) = (VOLUME, "metadata: {annotations: {kubus.io/format: btrfs}}");
+    // The class and its fields, the two nodes, a further patch, and whether it is a problem and fails `kubus status`.
+    for (class, fields, nodes, patch, is_problem, fails_status) in [
+        ("standard", THIN, [BTRFS, BTRFS], None, true, true),
+        ("standard", THIN, [NO_TOOLS, BTRFS], None, true, true),
+        ("standard", "", [BTRFS, BTRFS], None, true, true),
+        ("standard", THIN, [NO_ROOT, NO_ROOT], None, true, false),
+        ("standard", THIN, [SIMULATED, SIMULATED], None, false, false),
+        ("standard", THIN, [BTRFS, BTRFS], Some(DECLINED), false, false),
+        ("standard", "parameters: {enforceSize: 'false'}", [BTRFS, BTRFS], None, false, false),
+        ("directory", "", [BTRFS, BTRFS], None, false, false),
+        ("standard", THIN, [BTRFS, NO_TOOLS], Some(IMAGE), true, false),
+        ("standard", THIN, [BTRFS, BTRFS], Some(IMAGE), false, false),
+    ] {
+        let of_class = format!("spec: {{storageClassName: {class}}}");
+        let provisioned = format!("metadata: {{finalizers: [{}]}}", kubus_proto::storage::LOCAL_FINALIZER);
+        let mut patches = vec![
+            (STANDBY, "metadata: {name: other}, spec: {claim: {name: other}}"),
+            (CLAIM, &of_class),
+            (VOLUME, &provisioned),
+            (NODE, nodes[0]),
+            (STANDBY_NODE, nodes[1]),
+        ];
+        patches.extend(patch);
+        let mut fake = site(&patches);
+        let body = format!("metadata: {{namespace: null}}, provisioner: kubus.io/local-path, {fields}");
+        fake.objects.push(object(&format!("storage.k8s.io/v1 StorageClass {class}"), &body));
+        let expected = |is_reported| if is_reported { "persistentvolumeclaim/d NoStandby" } else { "Healthy" };
+        assert_eq!(verdict(&fake.explain().await), expected(fails_status), "{body} {patches:?}");
+        let lines = endangered_claims(&fake, &[]).await;
+        assert_eq!(lines.concat().contains("kubus volume convert d -n a"), fails_status, "{lines:?}");
+        assert_eq!(verdict(&notification(fake, CLAIM).await), expected(is_problem), "{body} {patches:?}");
+    }
 }
 
 #[tokio::test]

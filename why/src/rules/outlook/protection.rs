@@ -6,16 +6,22 @@ use crate::health::{FAILED_OVER, NO_STANDBY};
 use crate::phrase::{Name, Phrase, Quote, phrase};
 use crate::rules::stranded::STANDBY;
 use crate::rules::{diagnose, node};
-use crate::typed::{Claim, Node, OrEmpty};
+use crate::typed::{Claim, Node, OrEmpty, Volume};
 use crate::view::{STORAGE_CLASS, View};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1;
+use k8s_openapi::api::storage::v1::StorageClass;
 use kubus_api::standby::{Cause, FAILOVER, Failover, Obstacle, Promotion, Protection, VolumeStandby};
 use kubus_proto::duration::human;
-use kubus_proto::sized_volumes::{FORMAT, Format};
+use kubus_proto::sized_volumes::{Capacity, FORMAT, Format, format_for, supports_thin};
+use kubus_proto::storage::{LOCAL_FINALIZER, LOCAL_PROVISIONER};
 
 /// How long a failover that lost writes is a problem, in seconds. It outlasts a change of the controller manager.
 const FAILOVER_NOTICE_S: i64 = 600;
+/// The built-in class. Earlier releases have created it without parameters.
+const STANDARD_CLASS: &str = "standard";
+/// How the runtime version of a simulated node starts.
+const SIMULATED: &str = "sim://";
 
 fn standby_of<'a>(view: &View<'a>, claim: Claim) -> Option<&'a VolumeStandby> {
     if claim.status.phase.or_empty() != "Bound" {
@@ -56,7 +62,9 @@ fn loss(promotion: &Promotion) -> Phrase {
 
 /// A warning about the claim's standby, or else its state as the evidence of a healthy finding.
 pub fn of_claim(view: &View, claim: Claim) -> Option<Finding> {
-    let Some(standby) = standby_of(view, claim) else { return wrong_format(view, claim) };
+    let Some(standby) = standby_of(view, claim) else {
+        return wrong_format(view, claim).or_else(|| lack_of_btrfs(view, claim));
+    };
     let state = match standby.protection() {
         Protection::NoStandby => None,
         Protection::Copying => Some(format!("its first copy to the standby {} is not complete", standby.spec.standby)),
@@ -87,6 +95,72 @@ fn wrong_format(view: &View, claim: Claim) -> Option<Finding> {
     Some(Finding::unhealthy("FailoverUnavailable", summary).next(claim.reference().command_in_namespace(&next)))
 }
 
+/// The claim's local volume, if the claim's class promises a standby and its owner has not declined it.
+fn volume_to_protect<'a>(view: &View<'a>, claim: Claim) -> Option<Volume<'a>> {
+    let is_ephemeral = claim.object.controller().is_some_and(|owner| owner.kind == "Pod");
+    if claim.status.phase.or_empty() != "Bound" || is_ephemeral {
+        return None;
+    }
+    let class: &StorageClass =
+        view.get(STORAGE_CLASS, "", claim.spec.storage_class_name.or_empty()).found()?.decoded()?;
+    let is_old_standard = class.metadata.name.or_empty() == STANDARD_CLASS
+        && class.provisioner == LOCAL_PROVISIONER
+        && class.parameters.is_none();
+    let promises_standby = is_old_standard || format_for(class, claim.whole) == Ok(Some(Format::Btrfs));
+    if !promises_standby || requested_failover(view, claim) == Some(Failover::None) {
+        return None;
+    }
+    let volume: Volume = view.get_of("", claim.spec.volume_name.or_empty()).found()?;
+    volume.object.finalizers().contains(&LOCAL_FINALIZER).then_some(volume)
+}
+
+fn is_directory(volume: Volume) -> bool {
+    volume.object.annotation(FORMAT).is_none()
+}
+
+/// Whether a standby would be possible if the nodes had Btrfs. Only a node that runs as root reports a capacity.
+fn has_two_root_nodes(nodes: &[Node]) -> bool {
+    nodes.iter().filter(|node| Capacity::from_node(node.whole).is_some()).nth(1).is_some()
+}
+
+fn is_simulated(node: &Node) -> bool {
+    node.status.node_info.as_ref().is_some_and(|info| info.container_runtime_version.starts_with(SIMULATED))
+}
+
+/// A claim that gets no VolumeStandby, because it is a directory or because no second node has Btrfs.
+fn lack_of_btrfs(view: &View, claim: Claim) -> Option<Finding> {
+    let volume = volume_to_protect(view, claim)?;
+    let nodes: Vec<Node> = view.list_of("", Filter::All)?;
+    let has_second_node = has_two_root_nodes(&nodes);
+    let btrfs_nodes = nodes.iter().filter(|node| supports_thin(node.whole) == Some(true)).count();
+    let doctor = "kubus doctor    # on each host".to_owned();
+    if !is_directory(volume) {
+        if !has_second_node || btrfs_nodes > 1 {
+            return None;
+        }
+        return Some(notice(view, phrase!("has no standby: no other node has Btrfs"), doctor));
+    }
+    if nodes.iter().all(is_simulated) {
+        return None;
+    }
+    let summary = phrase!("has no standby: it is a directory, and not a Btrfs image");
+    let convert = claim.reference().command_in_namespace(&format!("volume convert {}", claim.object.name()));
+    let next = if btrfs_nodes == 0 { doctor } else { convert };
+    if has_second_node {
+        return Some(Finding::unhealthy(NO_STANDBY, summary).next(next));
+    }
+    Some(notice(view, summary, next))
+}
+
+/// A standby that the cluster has no node for is a problem, but fails no command.
+fn notice(view: &View, summary: Phrase, next: String) -> Finding {
+    if view.cache.is_unattended {
+        Finding::unhealthy(NO_STANDBY, summary).next(next)
+    } else {
+        Finding::healthy("").evidence([phrase!("it {}", summary)])
+    }
+}
+
 fn lag(view: &View, standby: &VolumeStandby) -> Option<Finding> {
     let name = standby.spec.standby.as_str();
     let report = standby.status.primary.as_ref().filter(|report| report.node == standby.spec.primary)?;
@@ -109,16 +183,18 @@ fn lag(view: &View, standby: &VolumeStandby) -> Option<Finding> {
 /// The obstacles of a primary that is down are part of that outage.
 fn obstacle(view: &View, claim: Claim, standby: &VolumeStandby) -> Option<Finding> {
     let obstacle = standby.spec.obstacle?;
+    let is_unsuitable = obstacle == Obstacle::NoSuitableNode && !standby.spec.standby.is_empty();
     let summary = match obstacle {
         Obstacle::NotFenced | Obstacle::TooOld | Obstacle::StandbyUnavailable | Obstacle::NewerCopy => return None,
         Obstacle::NoSuitableNode if is_any_rebooting(view) => return None,
         Obstacle::NoSuitableNode | Obstacle::VolumeWithoutStandby if !asks_for_automatic_failover(view, claim) => {
-            let summary = phrase!("has no standby: {}", obstacle.explanation());
-            // Nobody has asked for this standby, so its absence fails no command.
-            return Some(match view.cache.is_unattended {
-                true => Finding::unhealthy(NO_STANDBY, summary).next(describe_command(standby)),
-                false => Finding::healthy("").evidence([phrase!("it {}", summary)]),
-            });
+            let summary = if is_unsuitable {
+                let node = Name(&standby.spec.standby);
+                phrase!("has a standby on {}, which has no room for it or could not run its pods", node)
+            } else {
+                phrase!("has no standby: {}", obstacle.explanation())
+            };
+            return Some(notice(view, summary, describe_command(standby)));
         }
         _ => phrase!("asks for automatic failover, but would not get it: {}", obstacle.explanation()),
     };
@@ -134,14 +210,34 @@ fn is_any_rebooting(view: &View) -> bool {
     nodes.into_iter().any(|node| node::reboot_deadline(view, node).is_some())
 }
 
-/// The VolumeStandby has only the mode that is in effect.
 fn asks_for_automatic_failover(view: &View, claim: Claim) -> bool {
-    let of_class =
-        || view.get(STORAGE_CLASS, "", claim.spec.storage_class_name.or_empty()).found()?.annotation(FAILOVER);
-    claim.object.annotation(FAILOVER).or_else(of_class).is_some_and(|mode| mode.parse() == Ok(Failover::Automatic))
+    requested_failover(view, claim) == Some(Failover::Automatic)
 }
 
-/// The claims whose standbys may have a warning.
+/// The VolumeStandby has only the mode that is in effect.
+fn requested_failover(view: &View, claim: Claim) -> Option<Failover> {
+    let of_class =
+        || view.get(STORAGE_CLASS, "", claim.spec.storage_class_name.or_empty()).found()?.annotation(FAILOVER);
+    claim.object.annotation(FAILOVER).or_else(of_class)?.parse().ok()
+}
+
+/// The directories that should be Btrfs images, in a cluster that could give them standbys.
+fn unchosen_directories<'a>(view: &View<'a>) -> Option<Vec<Claim<'a>>> {
+    let nodes: Vec<Node> = view.list_of("", Filter::All)?;
+    if !has_two_root_nodes(&nodes) {
+        return None;
+    }
+    // The list also serves the reads of single volumes below.
+    let volumes: Vec<Volume> = view.list_of("", Filter::All)?;
+    if !volumes.into_iter().any(is_directory) {
+        return None;
+    }
+    let mut claims: Vec<Claim> = view.list_of("", Filter::All)?;
+    claims.retain(|claim| volume_to_protect(view, *claim).is_some_and(is_directory));
+    Some(claims)
+}
+
+/// The claims whose standbys may have a warning, or are missing.
 pub fn suspects<'a>(view: &View<'a>) -> Vec<Claim<'a>> {
     let standbys = view.list(STANDBY, "", Filter::All).unwrap_or_default();
     let standbys = standbys.into_iter().filter_map(|standby| standby.decoded::<VolumeStandby>());
@@ -151,5 +247,6 @@ pub fn suspects<'a>(view: &View<'a>) -> Vec<Claim<'a>> {
             || standby.status.primary.as_ref().is_some_and(|own| own.behind_since.is_some())
     };
     let claims = standbys.filter(is_suspect).map(|standby| &standby.spec.claim);
-    claims.filter_map(|claim| view.get_of(&claim.namespace, &claim.name).found()).collect()
+    let claims = claims.filter_map(|claim| view.get_of(&claim.namespace, &claim.name).found());
+    claims.chain(unchosen_directories(view).unwrap_or_default()).collect()
 }
