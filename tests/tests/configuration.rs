@@ -52,6 +52,7 @@ fn a_file_configures_the_host_and_its_manifests_stay_applied() {
         ("up", "node-arguments: [--max-pod=50]\n", "--max-pod'"),
         ("up", "manifests-dir: missing\n", "--manifests-dir: cannot read"),
         ("up", "history-retention: 7\n", "needs a unit"),
+        ("up", "", "write {} into it"),
         ("up", "token: x\n", "run: kubus join --config"),
         ("join", "node-name: a\n", "has no field \"token\""),
         ("join", "token: x\npod-cidr: 10.1.0.0/16\n", "line 2: pod-cidr is set on the first host"),

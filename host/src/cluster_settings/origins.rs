@@ -170,7 +170,7 @@ mod tests {
     fn file_ends_only_the_reservations_that_it_has_made() {
         let directory = tempfile::tempdir().expect("a directory");
         let home = Home::at(directory.path().to_owned());
-        let mut spec = spec_of("").expect("valid");
+        let mut spec = spec_of("{}").expect("valid");
         let [a, b, c] = ["a", "b", "c"].map(|name| format!("--acme-domain-owners={name}.test={name}"));
         up(&mut spec, &home, "/a", &a, "").expect("valid");
         up(&mut spec, &home, "/a", &b, "").expect("the file has reserved a.test");

@@ -61,7 +61,7 @@ fn upgraded_hosts_share_only_the_values_that_none_of_them_would_lose() {
 fn invalid_value_is_reported_and_holds_back_no_other() {
     let directory = tempfile::tempdir().expect("a directory");
     let home = Home::at(directory.path().to_owned());
-    let spec = spec_of("").expect("valid");
+    let spec = spec_of("{}").expect("valid");
     for (name, value, expected) in [
         ("history-retention", "soon", "invalid value"),
         ("backup-interval", "6", "needs a unit"),
@@ -88,7 +88,7 @@ fn crd_has_exactly_the_shared_settings() {
     let keys = text.lines().filter_map(|line| line.strip_prefix(&indentation)?.strip_suffix(':'));
     let mut names: Vec<&str> = keys.filter(|key| !key.starts_with(' ')).collect();
     names.sort_unstable();
-    let saved = values::saved(&spec_of("").expect("valid"), &Home::at("/home".into()));
+    let saved = values::saved(&spec_of("{}").expect("valid"), &Home::at("/home".into()));
     assert_eq!(names, Vec::from_iter(saved.keys().map(String::as_str)));
 }
 
@@ -105,7 +105,7 @@ fn api_server_stops_only_if_a_quorum_remains_or_none_could() {
 
 #[test]
 fn upgraded_host_replaces_the_stored_defaults_of_the_bucket() {
-    let saved = values::saved(&spec_of("").expect("valid"), &Home::at("/home".into()));
+    let saved = values::saved(&spec_of("{}").expect("valid"), &Home::at("/home".into()));
     let mut released = saved.clone();
     released.extend(map(json!({"backup-volumes": false, "backup-incremental": false, "backup-keep-daily": 0,
         "backup-keep-weekly": 0})));
@@ -120,7 +120,7 @@ fn upgraded_host_replaces_the_stored_defaults_of_the_bucket() {
 fn host_adopts_the_settings_of_a_paused_bucket() {
     let wanted = map(json!({"backup-bucket": "", "backup-keep-daily": 30}));
     let adoption =
-        Adoption::new(spec_of("").expect("valid"), Memory::default(), &wanted, None, &Home::at("/home".into()));
+        Adoption::new(spec_of("{}").expect("valid"), Memory::default(), &wanted, None, &Home::at("/home".into()));
     assert_eq!(adoption.spec.paused_offsite.map(|paused| paused.days_kept()), Some(30), "{:?}", adoption.failures);
 }
 
@@ -128,7 +128,7 @@ fn host_adopts_the_settings_of_a_paused_bucket() {
 fn host_adopts_the_restrictions_of_paused_oidc() {
     let home = Home::at("/home".into());
     let wanted = map(json!({"oidc-issuer-url": "", "oidc-client-id": "c", "oidc-required-claim": ["team=ops"]}));
-    let adoption = Adoption::new(spec_of("").expect("valid"), Memory::default(), &wanted, None, &home);
+    let adoption = Adoption::new(spec_of("{}").expect("valid"), Memory::default(), &wanted, None, &home);
     assert!(adoption.spec.settings.oidc.is_none() && adoption.failures.is_empty(), "{:?}", adoption.failures);
     assert_eq!(values::saved(&adoption.spec, &home)["oidc-required-claim"], json!(["team=ops"]));
 }

@@ -80,7 +80,7 @@ mod tests {
             ("{address: 203.0.113.1, network-backend: vxlan}", PodBackend::Vxlan),
             ("address: 10.0.0.1", PodBackend::Vxlan),
             ("address: 198.51.100.2", PodBackend::Vxlan),
-            ("", PodBackend::Vxlan),
+            ("{}", PodBackend::Vxlan),
         ] {
             let spec = spec_of(file).expect(file);
             assert_eq!(spec.network.backend, Some(expected), "{file}");

@@ -55,12 +55,15 @@ impl ConfigFile {
         let parsed = kubus_manifest::parse_file(bytes)?;
         parsed.warnings.into_iter().next().map_or(Ok(()), |warning| Err(warning.into_error()))?;
         let documents: Vec<&Value> = parsed.documents.iter().filter(|document| !document.is_null()).collect();
-        let mut file = Self::default();
         let entries = match documents[..] {
-            [] => return Ok(file),
+            // A failed template leaves such a file, which would reset every setting that the file had.
+            [] => {
+                bail!("the file has no settings; to return all of its settings to their defaults, write {{}} into it")
+            }
             [Value::Object(entries)] => entries,
             _ => bail!("expected one YAML document of fields, such as \"nodes: 2\"; see: kubus up --print-config"),
         };
+        let mut file = Self::default();
         for (name, value) in entries {
             let place = || line_of(&text, name).map_or(name.clone(), |line| format!("line {line}"));
             file.set(name, value, directory, reader).with_context(place)?;

@@ -180,15 +180,15 @@ mod tests {
     #[test]
     fn lower_limit_is_announced_however_it_is_set() {
         for (file, flags, expected) in [
-            ("", "--history-retention 30s", Some("history-retention goes from 7d to 30s")),
-            ("", "--history-size 8Mi", Some("from 256Mi to 8Mi")),
-            ("", "--backup-retention 3", Some("beyond the newest 3")),
-            ("", "--backup-interval 6s", Some("reach back only 2m24s")),
-            ("", "--node-arguments=--deleted-volume-retention=0", Some("from 7d to 0s")),
+            ("{}", "--history-retention 30s", Some("history-retention goes from 7d to 30s")),
+            ("{}", "--history-size 8Mi", Some("from 256Mi to 8Mi")),
+            ("{}", "--backup-retention 3", Some("beyond the newest 3")),
+            ("{}", "--backup-interval 6s", Some("reach back only 2m24s")),
+            ("{}", "--node-arguments=--deleted-volume-retention=0", Some("from 7d to 0s")),
             ("log-retention: 2w", "--log-retention=", Some("from 14d to 7d")),
             ("node-arguments: --log-disk-limit 2Gi", "--node-arguments=", Some("from 2048Mi to 1024Mi")),
             ("node-arguments: --usage-retention=9d", "--usage-retention=1d", None),
-            ("", "--history-retention 1w --backup-interval 0 --log-retention 8d", None),
+            ("{}", "--history-retention 1w --backup-interval 0 --log-retention 8d", None),
         ] {
             let before = spec_of(file).expect(file);
             let mut planned = before.clone();

@@ -113,6 +113,15 @@ fn an_error_names_the_line_and_the_remedy() {
 }
 
 #[test]
+fn file_without_a_document_is_refused() {
+    for file in ["", "\n", "# nodes: 2\n", "\u{feff}", "---\n", "---\n# a\n---\n", "null"] {
+        let error = from_file(file).expect_err(file).to_string();
+        assert!(error.contains("write {} into it"), "{file:?}: {error}");
+    }
+    assert_eq!(from_file("# reset\n{}\n").expect("valid"), HostConfig::default());
+}
+
+#[test]
 fn every_setting_is_saved_and_printed_as_it_was_given() {
     let file = every_setting();
     let spec = spec_of(&file).expect("valid");
@@ -134,7 +143,7 @@ fn every_setting_is_saved_and_printed_as_it_was_given() {
             "behind-nat"
         ]
     );
-    let plain = effective::file(&spec_of("").expect("empty"), &home());
+    let plain = effective::file(&spec_of("{}").expect("empty"), &home());
     assert_eq!(effective::file(&spec_of(&plain).expect(&plain), &home()), plain);
 }
 
@@ -158,7 +167,8 @@ fn durations_that_releases_stored_without_a_unit_get_one() {
     let name = "eviction-max-pod-grace-period";
     let stored =
         serde_json::json!({"node_agent": {name: 5}, "variables": {"KUBUS_NODE_ARGUMENTS": format!("--{name} 6")}});
-    let spec = ClusterSpec { settings: serde_json::from_value(stored).expect("opens"), ..spec_of("").expect("valid") };
+    let spec =
+        ClusterSpec { settings: serde_json::from_value(stored).expect("opens"), ..spec_of("{}").expect("valid") };
     let printed = effective::file(&spec, &home());
     assert!(printed.contains(&format!("{name}: \"5s\"")) && printed.contains(&format!("--{name} 6s")), "{printed}");
 

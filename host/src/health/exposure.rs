@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn existing_cluster_stays_open_until_the_named_command_closes_it() {
-        for file in ["", "address: 10.0.0.1"] {
+        for file in ["{}", "address: 10.0.0.1"] {
             let new = spec_of(file).expect("valid");
             assert!(notes(&new).is_empty());
             let mut spec = new.clone();

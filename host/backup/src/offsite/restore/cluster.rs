@@ -247,7 +247,10 @@ fn start(
             }
         }
     }
-    let config: String = fields.iter().map(|(name, value)| format!("{name}: {value}\n")).collect();
+    let mut config: String = fields.iter().map(|(name, value)| format!("{name}: {value}\n")).collect();
+    if fields.is_empty() {
+        config.push_str("{}\n");
+    }
     home::write_private(&config_file, config.as_bytes())?;
     progress.backup = chosen.backup.name();
     progress.signer = chosen.signer().map(str::to_owned);
