@@ -63,6 +63,16 @@ install_service() {
     systemctl daemon-reload
 }
 
+# After an unattended update of a library, needrestart would restart the service on all hosts, and so close the Ingress' ports.
+exemption=/etc/needrestart/conf.d/kubus.conf
+exempt_from_needrestart() {
+    # shellcheck disable=SC2016 # It is Perl.
+    rule='$nrconf{override_rc}{qr(^kubus\.service$)} = 0;'
+    if is_service && [ ! -s "$exemption" ]; then
+        { mkdir -p "${exemption%/*}" && printf '%s\n' "$rule" >"$exemption"; } || echo "Warning: needrestart may restart Kubus" >&2
+    fi
+}
+
 fail() { echo "$1" >&2; exit 1; }
 
 # Installs the binaries, unless the host has a cluster: then only a guarded upgrade may replace them.
@@ -85,6 +95,7 @@ start() {
     [ -f "$KUBUS_HOME/cluster.json" ] || exit 0
     if has_systemd; then
         is_packaged || install_service "$here" "$0"
+        exempt_from_needrestart
         systemctl enable --now kubus.service
         log="journalctl -u kubus"
     else
@@ -436,6 +447,7 @@ recover() {
 switch() {
     install_binaries "$1"
     if is_service && [ -f "$1/kubus.service" ]; then install_service "$1" "$2"; fi
+    exempt_from_needrestart
     sync "$programs"
     exec kubus restart
 }
@@ -499,7 +511,7 @@ remove)
     [ ! -f "$KUBUS_HOME/cluster.json" ] || kubus leave "$@"
     if has_systemd; then
         systemctl disable --now kubus.service
-        rm -f /etc/systemd/system/kubus.service "$drop_in"
+        rm -f /etc/systemd/system/kubus.service "$drop_in" "$exemption"
     fi
     ;;
 *) sed -n '2,9s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;

@@ -147,6 +147,8 @@ fn systemd_keeps_a_host_running() {
     assert_eq!(policy.trim(), "OOMPolicy=continue");
     machine.run(&["kubus", "create", "configmap", "kept"]).expect("a write");
 
+    let exemption = ["cat", "/etc/needrestart/conf.d/kubus.conf"];
+    assert!(machine.run(&exemption).expect("a rule for needrestart").contains("override_rc"));
     // Killed with all it runs, as when memory is short.
     machine.run(&["systemctl", "kill", "--signal", "KILL", "kubus"]).expect("it is killed");
     machine.wait(&["systemctl", "show", "--property", "NRestarts", "kubus"], |out| out.trim() == "NRestarts=1");
@@ -172,5 +174,6 @@ fn systemd_keeps_a_host_running() {
 
     machine.run(&["/release/host.sh", "remove", "--force"]).expect("it leaves");
     assert!(machine.run(&["systemctl", "is-enabled", "kubus"]).is_err(), "no unit is left");
+    assert!(machine.run(&exemption).is_err(), "nor the rule for needrestart");
     assert!(machine.run(&["ls", "/var/lib/kubus/cluster.json"]).is_err(), "nor what it kept");
 }
