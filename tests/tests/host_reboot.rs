@@ -3,6 +3,9 @@
 
 use kubus_tests::cluster::program;
 use kubus_tests::testbed::{self, Host, Size, Testbed};
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
+use std::fs::File;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
@@ -17,7 +20,7 @@ const KERNEL_BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 const BOOT_ID: &str = "/run/boot_id";
 const DATABASE: &str = "---
 {apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {selector: {matchLabels: {app: db}},
-  template: {metadata: {labels: {app: db}}, spec: {terminationGracePeriodSeconds: 0,
+  template: {metadata: {labels: {app: db}}, spec: {terminationGracePeriodSeconds: 0, volumes: [{name: spool, emptyDir: {}}],
     containers: [{name: db, image: db, volumeMounts: [{name: data, mountPath: /d}]}]}},
   volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]}}";
 
@@ -36,6 +39,16 @@ pub fn pretend_systemd() {
     std::fs::create_dir_all("/run/systemd/system").unwrap();
     std::fs::write(BOOT_ID, std::fs::read(KERNEL_BOOT_ID).unwrap()).unwrap();
     testbed::command::run(&format!("mount --bind {BOOT_ID} {KERNEL_BOOT_ID}")).unwrap();
+}
+
+/// Holds dpkg's lock as dpkg does, in a directory that only the sandbox sees.
+fn lock_dpkg() -> File {
+    testbed::command::run("mount -t tmpfs tmpfs /var/lib/dpkg").unwrap();
+    let file = File::create("/var/lib/dpkg/lock").unwrap();
+    let whole =
+        libc::flock { l_type: libc::F_WRLCK as i16, l_whence: libc::SEEK_SET as i16, l_start: 0, l_len: 0, l_pid: 0 };
+    fcntl(&file, FcntlArg::F_SETLK(&whole)).unwrap();
+    file
 }
 
 fn request_file(host: &Host) -> PathBuf {
@@ -73,13 +86,19 @@ fn hosts_reboot_in_turn_and_the_only_control_plane_resumes_after_its_own_reboot(
     let file = || kubus("get pv -o jsonpath={.items[0].spec.local.path}").unwrap() + "/file";
     std::fs::write(file(), "orders").unwrap();
     assert!(refusal("host reboot --all").contains("would take down the API"));
+    assert!(refusal("host reboot --all --allow-downtime").contains("delete the emptyDir volume spool of default/db-0"));
     std::fs::write("/run/reboot-required", "").unwrap();
     let pending = "get clusterhost control-plane-1 -o jsonpath={.status.rebootRequired}";
     testbed.wait("the report of a pending reboot", || Ok(kubus(pending)? == "true")).unwrap();
 
     let mut command = Command::new(program("kubus"));
-    command.args(["host", "reboot", "--all", "--if-required", "--allow-downtime"]).env("KUBUS_HOME", control.home());
-    let mut command = command.spawn().unwrap();
+    command.args(["host", "reboot", "--all", "--if-required", "--allow-downtime", "--delete-data"]);
+    let dpkg_lock = lock_dpkg();
+    let mut command = command.env("KUBUS_HOME", control.home()).spawn().unwrap();
+    let waits = || Ok(kubus("get hostoperations -o yaml")?.contains("dpkg must not be interrupted"));
+    testbed.wait("the wait for dpkg", waits).unwrap();
+    assert!(!request_file(worker).exists());
+    drop(dpkg_lock);
     for host in [worker, cordoned, control] {
         testbed.wait("a reboot", || Ok(request_file(host).exists())).unwrap();
         let node = kubus(&format!("get node {} -o yaml", host.name)).unwrap();

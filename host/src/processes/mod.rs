@@ -9,6 +9,8 @@ pub mod federation;
 pub mod gateway;
 pub mod handover;
 pub mod ingress;
+mod inhibitors;
+mod kernels;
 pub mod logs;
 pub mod manifests;
 pub mod nat;

@@ -1,6 +1,6 @@
 //! Reboots the machine for `kubus host reboot`, and detects that an update waits for a reboot.
 
-use super::supervise;
+use super::{inhibitors, kernels, supervise};
 use crate::Home;
 use anyhow::{Context, ensure};
 use kubus_os::subprocess;
@@ -9,7 +9,6 @@ use std::process::Command;
 
 /// Debian's and Ubuntu's packages create it.
 const SENTINEL: &str = "/run/reboot-required";
-const MODULES: &str = "/lib/modules";
 /// It exists if systemd has booted the machine.
 const SYSTEMD_DIRECTORY: &str = "/run/systemd/system";
 const NO_SERVICE: &str = "Kubus is not a systemd service there, so it would not start again";
@@ -19,20 +18,14 @@ pub fn boot_id() -> String {
     std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
 }
 
-/// The paths whose changes can change [`is_required`].
-pub fn evidence() -> [PathBuf; 2] {
-    [SENTINEL.into(), MODULES.into()]
+/// The paths whose changes can change [`is_required`]. A kernel's last file arrives in `/boot`, after its modules.
+pub fn evidence() -> [PathBuf; 3] {
+    [SENTINEL.into(), kernels::MODULES.into(), "/boot".into()]
 }
 
 /// Whether an installed update takes effect only after a reboot.
 pub fn is_required() -> bool {
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    Path::new(SENTINEL).exists() || has_only_other_kernels(Path::new(MODULES), release.trim())
-}
-
-/// A container or a kernel without modules has none at all.
-fn has_only_other_kernels(modules: &Path, running: &str) -> bool {
-    !modules.join(running).exists() && modules.read_dir().is_ok_and(|mut entries| entries.next().is_some())
+    Path::new(SENTINEL).exists() || kernels::is_running_one_outdated()
 }
 
 /// Fails unless this home's supervisor is the machine's enabled service. Any other cluster is only a guest on the machine.
@@ -49,14 +42,22 @@ fn check_service(properties: &str, supervisor: i32) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Does nothing if the machine has rebooted since it had this boot ID, so the request can be repeated.
-pub fn start(home: &Home, last_boot_id: &str) -> anyhow::Result<()> {
+/// Does nothing if the machine has rebooted since it had this boot ID, so the request can be repeated. Returns the
+/// program that the reboot must wait for, if there is one.
+pub fn start(home: &Home, last_boot_id: &str) -> anyhow::Result<Option<String>> {
     if last_boot_id.is_empty() || last_boot_id != boot_id() {
-        return Ok(());
+        return Ok(None);
     }
     check(home)?;
+    if let Some(program) = inhibitors::find()? {
+        return Ok(Some(program));
+    }
     eprintln!("Rebooting the machine for `kubus host reboot`");
-    systemctl(&["reboot"]).map(drop)
+    match systemctl(&["reboot"]) {
+        Ok(_) => Ok(None),
+        // From version 257 on, systemd refuses if an inhibitor has appeared meanwhile.
+        Err(error) => inhibitors::find()?.map(Some).ok_or(error),
+    }
 }
 
 fn systemctl(arguments: &[&str]) -> anyhow::Result<String> {
@@ -84,14 +85,5 @@ mod tests {
         ] {
             assert_eq!(check_service(properties, 7).is_ok(), is_allowed, "{properties}");
         }
-    }
-
-    #[test]
-    fn replaced_kernel_needs_a_reboot() {
-        let modules = tempfile::tempdir().expect("a directory");
-        assert!(!has_only_other_kernels(modules.path(), "6.1"));
-        std::fs::create_dir(modules.path().join("6.2")).expect("created");
-        assert!(has_only_other_kernels(modules.path(), "6.1"));
-        assert!(!has_only_other_kernels(modules.path(), "6.2"));
     }
 }

@@ -74,6 +74,7 @@ spec:
                   all: {type: boolean, description: Reboot every host.}
                   ifRequired: {type: boolean, description: Skip the hosts that report no pending reboot.}
                   allowDowntime: {type: boolean, description: "Also reboot a host without which the API is unavailable, or whose pods cannot move."}
+                  deleteData: {type: boolean, description: "Also delete the emptyDir volumes of the hosts' pods, and end the pods that no controller creates again."}
           status:
             type: object
             description: The operation's progress, from which any control plane can continue it.

@@ -53,6 +53,9 @@ pub struct RebootSpec {
     pub all: bool,
     pub if_required: bool,
     pub allow_downtime: bool,
+    /// Left out if it is false, since the API server of release 0.6.0 would warn of it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub delete_data: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

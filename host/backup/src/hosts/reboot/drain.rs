@@ -3,7 +3,7 @@
 use super::super::POLL_INTERVAL;
 use super::super::run::Run;
 use super::plan::{self, Work, full_name};
-use super::{Deadline, check_downtime};
+use super::{Deadline, check_work};
 use crate::evacuation::{Group, Objects, Route, claim_of};
 use crate::offsite::local_volume::node_of;
 use crate::volume_move::evict;
@@ -34,7 +34,7 @@ pub fn execute(run: &Run<'_>, host: &HostReboot) -> anyhow::Result<()> {
     loop {
         let objects = read(run, &host.nodes)?;
         let work = plan::work(&objects, &host.nodes);
-        check_downtime(run, host, &plan::downtime(host, usize::MAX, &work))?;
+        check_work(run, host, &work)?;
         let awaited = advance(run, host, &objects, &work)?;
         if awaited.is_empty() {
             return Ok(());

@@ -108,14 +108,16 @@ fn make_plan(run: &Run<'_>) -> anyhow::Result<()> {
         let entry = entry(host, &objects);
         let work = plan::work(&objects, &entry.nodes);
         let down = plan::downtime(&entry, control_planes, &work);
+        let lost = plan::losses(&work);
         lines.push(format!(
             "{name} is rebooted, after {} pod(s) and {} claim(s) have left it",
             leaving_pods(&work),
             leaving_claims(&work)
         ));
         lines.extend(down.iter().map(|line| format!("  Down meanwhile: {line}")));
+        lines.extend(lost.iter().map(|line| format!("  Lost for good: {line}")));
         lines.extend(plan::risk(&entry, &members, &objects).map(|risk| format!("  It has to wait: {risk}")));
-        refusal = refusal.and(check_downtime(run, &entry, &down));
+        refusal = refusal.and(check_consent(run, &entry, &down, &lost));
         hosts.push(entry);
     }
     run.save(&lines, |_| {})?;
@@ -137,14 +139,30 @@ fn check_service(admin: &Admin, host: &Host) -> anyhow::Result<()> {
     checked.map_err(|error| anyhow::anyhow!("cannot reboot {}: {error:#}", host.name))
 }
 
-fn check_downtime(run: &Run<'_>, host: &HostReboot, down: &[String]) -> anyhow::Result<()> {
+fn check_consent(run: &Run<'_>, host: &HostReboot, down: &[String], lost: &[String]) -> anyhow::Result<()> {
+    let mut effects = Vec::new();
+    let mut flags = Vec::new();
+    if !down.is_empty() && !settings(run).allow_downtime {
+        effects.push(format!("take down {}", summary(down)));
+        flags.push("--allow-downtime");
+    }
+    if !lost.is_empty() && !settings(run).delete_data {
+        effects.push(format!("delete {}", summary(lost)));
+        flags.push("--delete-data");
+    }
     ensure!(
-        down.is_empty() || settings(run).allow_downtime,
-        "the reboot of {} would take down {}; to accept that, add --allow-downtime",
+        effects.is_empty(),
+        "the reboot of {} would {}; to accept that, add {}",
         host.host,
-        summary(down)
+        effects.join(", and "),
+        flags.join(" ")
     );
     Ok(())
+}
+
+/// Checks the host's pods again, since they change after the plan. The number of control planes does not.
+fn check_work(run: &Run<'_>, host: &HostReboot, work: &plan::Work<'_>) -> anyhow::Result<()> {
+    check_consent(run, host, &plan::downtime(host, usize::MAX, work), &plan::losses(work))
 }
 
 /// Also finds a control plane that does not respond, and so cannot tell its name.
@@ -169,7 +187,7 @@ fn begin(run: &Run<'_>, mut host: HostReboot) -> anyhow::Result<()> {
     // A node that is not ready would never confirm the end of its pods.
     host.nodes.retain(|node| plan::is_node_ready(&objects, node));
     let work = plan::work(&objects, &host.nodes);
-    check_downtime(run, &host, &plan::downtime(&host, usize::MAX, &work))?;
+    check_work(run, &host, &work)?;
     let is_open = |node: &&String| work.has_refuge && objects.node(node).is_some_and(|node| !is_cordoned(node));
     let cordoned = host.nodes.iter().filter(is_open).cloned().collect();
     let ready = run.pods_on(&host.nodes)?.into_iter().filter(is_ready);
@@ -209,11 +227,15 @@ fn reboot(run: &Run<'_>, host: HostReboot) -> anyhow::Result<()> {
                 // Another controller may have taken over long after this step was saved.
                 wait_until_safe(run, &host)?;
                 let request = Request::Reboot { boot_id: host.boot_id.clone() };
-                match admin.call::<()>(&found, request, &mut std::io::empty()) {
+                match admin.call::<Option<String>>(&found, request, &mut std::io::empty()) {
                     // The shutdown may have ended the supervisor before its response.
                     Err(error) if Admin::is_broken_transfer(&error) => {}
                     Err(error) => return Err(error),
-                    Ok(()) => is_requested = true,
+                    Ok(Some(program)) => {
+                        deadline.wait(&format!("{program} must not be interrupted"), POLL_INTERVAL)?;
+                        continue;
+                    }
+                    Ok(None) => is_requested = true,
                 }
                 "it is shutting down"
             }

@@ -73,6 +73,26 @@ pub fn downtime(host: &HostReboot, control_planes: usize, work: &Work<'_>) -> Ve
     down
 }
 
+/// What does not come back. The shutdown also ends the pods that stay.
+pub fn losses(work: &Work<'_>) -> Vec<String> {
+    let moving = work.groups.iter().flat_map(|group| &group.pods);
+    let staying = work.staying.iter().map(|(pod, _)| *pod);
+    let mut lost = Vec::new();
+    for pod in moving.chain(work.evicted.iter().copied()).chain(staying) {
+        if is_finished(pod) || pod.metadata.deletion_timestamp.is_some() {
+            continue;
+        }
+        if !is_managed(pod) {
+            lost.push(format!("the pod {}, which has no controller", full_name(pod)));
+        }
+        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+        for volume in volumes.filter(|volume| volume.empty_dir.is_some()) {
+            lost.push(format!("the emptyDir volume {} of {}", volume.name, full_name(pod)));
+        }
+    }
+    lost
+}
+
 /// Why the cluster cannot do without the host now, although it could once the others are well.
 pub fn risk(host: &HostReboot, members: &[Member], objects: &Objects) -> Option<String> {
     let voters = members.iter().filter(|member| member.is_voter).count();
@@ -190,6 +210,27 @@ mod tests {
             let matches =
                 down.len() == expected.len() && down.iter().zip(expected).all(|(line, part)| line.contains(part));
             assert!(matches, "{words}: {down:?}");
+        }
+    }
+
+    #[test]
+    fn losses_name_the_empty_dirs_and_bare_pods_of_the_host() {
+        let spool = |pod: &str| format!("the emptyDir volume spool of shop/{pod}");
+        let bare = "the pod shop/tool, which has no controller".to_owned();
+        for (words, expected) in [
+            ("node:b pod:agent:a::daemon pod:web:b:", vec![]),
+            ("node:b claim:x:a pod:db:a:x pod:web:a:", vec![spool("db"), spool("web")]),
+            ("pod:web:a:", vec![spool("web")]),
+            ("node:b pod:tool:a::bare", vec![bare, spool("tool")]),
+        ] {
+            let (host, _) = cluster("+++");
+            let mut objects = objects(&format!("node:a {words}"));
+            assert!(losses(&work(&objects, &host.nodes)).iter().all(|line| !line.contains("emptyDir")), "{words}");
+            for spec in objects.pods.iter_mut().filter_map(|pod| pod.spec.as_mut()) {
+                let volume = serde_json::from_value(serde_json::json!({"name": "spool", "emptyDir": {}}));
+                spec.volumes.get_or_insert_default().push(volume.expect("a volume"));
+            }
+            assert_eq!(losses(&work(&objects, &host.nodes)), expected, "{words}");
         }
     }
 

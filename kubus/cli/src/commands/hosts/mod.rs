@@ -43,6 +43,9 @@ pub(crate) enum Command {
         /// Also reboot a host without which the API is unavailable, or whose pods cannot move
         #[arg(long)]
         allow_downtime: bool,
+        /// Also delete the emptyDir volumes of the hosts' pods, and end the pods that no controller creates again
+        #[arg(long)]
+        delete_data: bool,
         /// Show the plan, and change nothing
         #[arg(long)]
         dry_run: bool,
@@ -52,13 +55,13 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: Command, context: &Context) -> Result<()> {
     match command {
         Command::Lost { name, yes, dry_run } => lost(name, yes, dry_run, context).await,
-        Command::Reboot { mut names, all, if_required, allow_downtime, dry_run } => {
+        Command::Reboot { mut names, all, if_required, allow_downtime, delete_data, dry_run } => {
             if names.iter().any(String::is_empty) {
                 fail!("name the hosts to reboot, or pass --all");
             }
             names.sort();
             names.dedup();
-            let reboot = Some(RebootSpec { all, if_required, allow_downtime });
+            let reboot = Some(RebootSpec { all, if_required, allow_downtime, delete_data });
             let spec = HostOperationSpec {
                 r#type: HostOperationType::Reboot,
                 hosts: names,
