@@ -91,6 +91,9 @@ pub struct DownArgs {
     /// Kill the pods and delete the cluster: its store, volumes, scheduled backups, credentials and logs
     #[arg(long)]
     pub purge: bool,
+    /// Delete the data of this host's claims without asking; without a terminal, one of several hosts needs this
+    #[arg(long, requires = "purge")]
+    pub delete_data: bool,
 }
 
 /// List, add, stop, start and delete the nodes on this machine

@@ -14,12 +14,12 @@ use std::io::ErrorKind;
 
 pub async fn run(args: DownArgs, home: Home) -> anyhow::Result<()> {
     if let Some(spec) = ContainerSpec::load(&home)? {
-        return in_docker::down(&spec, args.purge, &home);
+        return in_docker::down(&spec, &args, &home);
     }
-    if args.purge && home.spec().exists() {
-        purge::confirm(&home)?;
-    } else if args.purge {
+    if args.purge && !home.spec().exists() {
         disk::forget(&home)?;
+    } else if args.purge && !args.delete_data {
+        purge::confirm(&home)?;
     }
     stop(args.purge, false, &home)
 }

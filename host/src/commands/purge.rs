@@ -60,13 +60,26 @@ pub fn is_store_file(name: &str) -> bool {
     name == "store" || name == home::DAMAGED_MARKER || name.starts_with("store.")
 }
 
-/// On a terminal, asks before the nodes' data is deleted. Without one, `--purge` is the consent.
+/// On a terminal, asks before the nodes' data is deleted. Without one, `--purge` is the consent only if the whole cluster
+/// ends with this host.
 pub fn confirm(home: &Home) -> anyhow::Result<()> {
+    if !has_terminal() {
+        return check_unattended(&ClusterSpec::existing(home)?, home);
+    }
     confirm_volumes(&node_data::list(home, None).unwrap_or_else(|error| vec![format!("unknown data: {error:#}")]))
 }
 
+fn has_terminal() -> bool {
+    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
+fn check_unattended(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
+    let outlives_host = spec.joined || spec.local().count() < spec.control_planes.len();
+    if outlives_host { node_data::refuse_loss(home, None) } else { Ok(()) }
+}
+
 pub fn confirm_volumes(volumes: &[String]) -> anyhow::Result<()> {
-    if volumes.is_empty() || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+    if volumes.is_empty() || !has_terminal() {
         return Ok(());
     }
     eprint!("This deletes the data of:\n  {}\nContinue? [y/N] ", volumes.join("\n  "));
@@ -109,4 +122,28 @@ pub fn run(spec: &ClusterSpec, home: &Home) -> anyhow::Result<()> {
         kept => eprintln!("Removed the cluster from {}; other files remain: {kept}", root.display()),
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::spec::ControlPlane;
+
+    #[test]
+    fn unattended_purge_of_one_of_several_hosts_keeps_its_claims() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let home = Home::at(directory.path().to_owned());
+        let alone = crate::config::tests::spec_of("address: 10.0.0.1").expect("valid");
+        let joined = ClusterSpec { joined: true, ..alone.clone() };
+        let mut first = alone.clone();
+        first.control_planes.push(ControlPlane::on_host(2, [10, 0, 0, 2].into()));
+        check_unattended(&joined, &home).expect("it has no data");
+
+        std::fs::create_dir_all(home.data("nodeagent-a").join("local-volumes/shop_data_1")).expect("created");
+        check_unattended(&alone, &home).expect("the whole cluster is deleted");
+        for spec in [joined, first] {
+            let error = check_unattended(&spec, &home).expect_err("refused").to_string();
+            assert!(error.contains("claim shop/data") && error.contains("--delete-data"), "{error}");
+        }
+    }
 }

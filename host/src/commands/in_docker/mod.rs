@@ -13,7 +13,7 @@ use crate::config::value::Syntax;
 use crate::config::{HostConfig, clusters, kubeconfig};
 use crate::processes::process;
 use crate::progress::{print_line, step};
-use crate::{Home, home};
+use crate::{DownArgs, Home, home};
 use anyhow::{Context, ensure};
 use kubus_os::facts::docker_socket;
 use serde_json::Value;
@@ -213,11 +213,13 @@ fn write_kubeconfigs(spec: &ContainerSpec, home: &Home) -> anyhow::Result<()> {
     paths.try_for_each(|path| kubeconfig::merge(&path, &spec.context, &spec.url(), files))
 }
 
-pub fn down(spec: &ContainerSpec, purges: bool, home: &Home) -> anyhow::Result<()> {
+pub fn down(spec: &ContainerSpec, args: &DownArgs, home: &Home) -> anyhow::Result<()> {
     let _lock = home::lock(home)?;
-    if purges {
+    if args.purge {
         let [volume, _] = spec.volumes();
-        purge::confirm_volumes(&[format!("all claims in the Docker volume {volume}")])?;
+        if !args.delete_data {
+            purge::confirm_volumes(&[format!("all claims in the Docker volume {volume}")])?;
+        }
         remove(spec, home).context("the purge is incomplete; fix the cause and run it again")?;
         eprintln!("Removed the container {} and its volumes", spec.name);
         return Ok(());
