@@ -56,6 +56,6 @@ fn a_restored_cluster_keeps_its_service_address() {
         std::fs::create_dir_all(home.join("pki")).expect("a directory");
         std::fs::copy(first.home().join("pki/encryption.yaml"), home.join("pki/encryption.yaml")).expect("the key");
     };
-    let restored = Cluster::up_prepared(copy_key, &["--runtime=sim", "--nodes=0", "--restore", &backup]);
+    let restored = Cluster::up_prepared(copy_key, &["--runtime=sim", "--nodes=0", "--restore", &backup, "--replace"]);
     verify(&restored, "10.43.0.1").expect("the backup's Service address");
 }

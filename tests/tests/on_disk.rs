@@ -153,7 +153,7 @@ fn a_cluster_begins_with_the_backup_of_another() {
         std::fs::create_dir_all(home.join("pki")).expect("a home");
         std::fs::copy(&keys, home.join("pki/encryption.yaml")).expect("the keys");
     };
-    let new = Cluster::up_prepared(restored, &[&size[..], &["--restore", &file]].concat());
+    let new = Cluster::up_prepared(restored, &[&size[..], &["--restore", &file, "--replace"]].concat());
     assert_eq!(new.run("kubectl get secret password -o go-template={{.data.word}}"), "U2VzYW1l");
     new.wait_for("kubectl get deployment web --no-headers", SOON, |out| out.contains("2/2"));
     // What was written while the backup was made is there up to one moment, and nothing after it.

@@ -141,7 +141,8 @@ fn dead_node_and_member_are_reported_once_through_an_outage_and_a_restart_but_no
         std::fs::create_dir_all(home).expect("a home");
         assert!(Command::new("cp").arg("-a").arg(cluster.home().join("pki")).arg(home).status().expect("cp").success());
     };
-    let copy = Cluster::up_prepared(copy_keys, &["--runtime", "sim", "--restore", &backup]);
+    let copy = Cluster::up_prepared(copy_keys, &["--runtime", "sim", "--restore", &backup, "--drill"]);
+    assert!(copy.run("get namespace kube-system -o yaml").contains("kubus.io/held"));
     assert!(copy.fails("notify test hook").contains("restored from"));
     assert_eq!(problems.try_recv().ok(), None);
     copy.run(&format!("notify set hook --url http://{WEBHOOK}"));

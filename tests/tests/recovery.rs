@@ -57,14 +57,16 @@ fn missing_or_old_stores_and_bad_backups_are_refused() {
 
     shell(&cluster, "head -c -1 good >bad");
     assert_refused(&cluster, &format!("kubus backup verify {home}/bad"), "checksum does not match");
-    assert_refused(&cluster, &format!("kubus up --restore {home}/bad"), "checksum does not match");
+    assert_refused(&cluster, &format!("kubus up --restore {home}/bad --replace"), "checksum does not match");
+    assert_refused(&cluster, &format!("kubus up --restore {home}/good"), "pass --replace");
+    assert_refused(&cluster, &format!("kubus up --restore {home}/good --drill"), "restore into an empty home");
     assert_refused(
         &cluster,
-        &format!("kubus --home {home}/new up --runtime=sim --restore {home}/good"),
+        &format!("kubus --home {home}/new up --runtime=sim --restore {home}/good --replace"),
         "pki/encryption.yaml",
     );
     assert!(!cluster.home().join("new").exists());
-    cluster.run(&format!("kubus up --restore {home}/good"));
+    cluster.run(&format!("kubus up --restore {home}/good --replace"));
     cluster.run("kubus get secret key");
 }
 

@@ -38,7 +38,7 @@ pub async fn create(home: &Home, file: &Path) -> anyhow::Result<()> {
         "Also back up the directory {}, separately: the backup cannot be decrypted without it.",
         home.pki("").display()
     );
-    eprintln!("To restore it:  kubus up --restore {}", file.display());
+    eprintln!("To restore it:  kubus up --restore {} --replace    # or --drill, for a copy", file.display());
     Ok(())
 }
 

@@ -33,6 +33,8 @@ pub struct Progress {
     pub is_running: bool,
     /// Whether the original uploaded backups, and its replacement cannot.
     pub lacks_bucket: bool,
+    /// The absolute path of the backup, for a drill that is not from a bucket.
+    pub local_file: Option<PathBuf>,
 }
 
 impl Progress {

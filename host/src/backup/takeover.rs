@@ -1,5 +1,5 @@
-//! The steps of `kubus up --restore` that an off-site restore adds. A replacement gets the original's ID, and a drill is
-//! cut off from the original before its nodes start.
+//! The steps of `kubus up --restore` that depend on its purpose. A replacement from a bucket gets the original's ID, and a
+//! drill is cut off from the original before its nodes start.
 
 use super::grants::for_recreation;
 use super::progress::Progress;
@@ -23,10 +23,26 @@ pub const OBJECTS_FILE: &str = "objects.backup";
 pub const NEWER_DIRECTORY: &str = "newer";
 const MACHINE_ID_FILE: &str = "/etc/machine-id";
 
-/// The off-site restore that has unpacked `file`, if one has.
+/// The off-site restore that has unpacked `file`, or the drill that has started from it.
 fn progress_of(home: &Home, file: &Path) -> Option<Progress> {
-    Progress::load(home)
-        .filter(|progress| progress.purpose.is_some() && file == home.root().join(OFFSITE_DIRECTORY).join(OBJECTS_FILE))
+    let progress = Progress::load(home).filter(|progress| progress.purpose.is_some())?;
+    let is_local = progress.local_file.is_some() && progress.local_file == std::path::absolute(file).ok();
+    (is_local || is_unpacked(home, file)).then_some(progress)
+}
+
+fn is_unpacked(home: &Home, file: &Path) -> bool {
+    file == home.root().join(OFFSITE_DIRECTORY).join(OBJECTS_FILE)
+}
+
+/// Refuses to change the purpose of an existing home. An original's has its ID and its bucket, and a drill's stays isolated.
+pub fn check_purpose(home: &Home, file: &Path, as_drill: bool) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        is_unpacked(home, file) || as_drill == is_drill(home),
+        "--restore: {} is the home of {}; restore into an empty home",
+        home.root().display(),
+        if as_drill { "a cluster that is no drill" } else { "a drill" }
+    );
+    Ok(())
 }
 
 /// The directory of the bucket's newest backup, if `file` is from an older one. It has `pki/`, as a home does.
@@ -48,7 +64,17 @@ pub fn is_drill(home: &Home) -> bool {
 
 /// Forgets a restore that ended before it had created a cluster, unless a new cluster starts from its `file`.
 pub fn forget_other(home: &Home, file: Option<&Path>) -> anyhow::Result<()> {
-    if file.and_then(|file| progress_of(home, file)).is_some() { Ok(()) } else { Progress::forget(home) }
+    if file.is_some_and(|file| is_unpacked(home, file)) { Ok(()) } else { Progress::forget(home) }
+}
+
+/// Records that the home is a drill of `file`, unless an off-site restore has. The service may be the one to start it.
+pub fn record_drill(home: &Home, file: &Path) -> anyhow::Result<()> {
+    if is_unpacked(home, file) && progress_of(home, file).is_some() {
+        return Ok(());
+    }
+    std::fs::create_dir_all(home.root().join(OFFSITE_DIRECTORY))?;
+    let local_file = Some(std::path::absolute(file)?);
+    Progress { purpose: Some(Purpose::Drill), local_file, ..Progress::default() }.save(home)
 }
 
 /// Changes the spec of a cluster that is about to start from `file`.
@@ -76,10 +102,15 @@ pub async fn settle(spec: &ClusterSpec, home: &Home) -> anyhow::Result<bool> {
         }
         let Some(progress) = progress else { return Ok(false) };
         let is_drill = progress.purpose != Some(Purpose::Replacement);
-        let drill_of = is_drill.then_some(&progress.bucket);
+        let original = match (&progress.local_file, &restored.listing) {
+            (None, _) => progress.bucket.clone(),
+            // The drill must not upload to that bucket.
+            (Some(_), Some(listing)) => listing.bucket.clone(),
+            (Some(file), None) => file.display().to_string(),
+        };
         Record::update(&controller, |record| {
-            record.restored_from = Some(progress.backup.clone());
-            record.drill_of = drill_of.cloned();
+            record.restored_from = progress.local_file.is_none().then(|| progress.backup.clone());
+            record.drill_of = is_drill.then(|| original.clone());
         })?;
         hold_cluster(&controller, is_drill)?;
         if is_drill {

@@ -101,10 +101,11 @@ impl Plan {
             "this cluster is partly deleted; finish with: kubus down --purge"
         );
         kubeconfig::check_merge(&self.old, &self.spec)?;
-        match &request.restore {
-            Some(file) => recover::check_restore(&self.spec, home, file),
-            None => recover::check_stores(&self.spec, home),
+        let Some(file) = &request.restore else { return recover::check_stores(&self.spec, home) };
+        if !self.is_new {
+            takeover::check_purpose(home, file, request.is_drill)?;
         }
+        recover::check_restore(&self.spec, home, file)
     }
 }
 

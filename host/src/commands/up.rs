@@ -200,6 +200,9 @@ fn prepare(plan: Plan, request: &Request, home: &Home) -> anyhow::Result<(Vec<Pr
             pki::remove_admin_credentials(home)?;
         }
         revocations::keep(&mut spec, home, file, false)?;
+        if request.is_drill {
+            takeover::record_drill(home, file)?;
+        }
         takeover::prepare(&mut spec, home, file);
         recover::begin_epoch(&mut spec, home, file)?;
     }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use std::path::Path;
 
 /// The flags that do something once, and so do not belong in a file.
-const ACTIONS: [&str; 9] = [
+const ACTIONS: [&str; 11] = [
     "delete-data",
     "in-docker",
     "docker-arg",
@@ -18,6 +18,8 @@ const ACTIONS: [&str; 9] = [
     "config",
     "print-config",
     "restore",
+    "replace",
+    "drill",
     "rotate-encryption-key",
     "help",
 ];

@@ -52,9 +52,16 @@ pub struct UpOptions {
     /// Check the other flags, print this host's settings with them as a file for --config, and change nothing
     #[arg(long)]
     pub(crate) print_config: bool,
-    /// Start from a backup. The home directory must contain the original cluster's `pki/encryption.yaml`
+    /// Start from a backup, with --replace or --drill. The home directory must contain the original cluster's
+    /// `pki/encryption.yaml`
     #[arg(long, value_name = "FILE")]
     pub(crate) restore: Option<PathBuf>,
+    /// With --restore: take the place of the original, which must be gone
+    #[arg(long, requires = "restore", conflicts_with = "drill")]
+    pub(crate) replace: bool,
+    /// With --restore: start a copy, whose pods reach nothing outside it
+    #[arg(long, requires = "restore")]
+    pub(crate) drill: bool,
     /// Run in the foreground and restart processes that exit; SIGTERM stops everything but the containers
     #[arg(long)]
     pub(crate) supervise: bool,
@@ -131,6 +138,8 @@ pub struct Request {
     /// The IDs of the other flags.
     pub typed: Vec<&'static str>,
     pub restore: Option<PathBuf>,
+    /// Whether that restore starts a copy beside the original.
+    pub is_drill: bool,
     pub supervise: bool,
     pub rotate_encryption_key: bool,
     /// Whether a lower limit may delete data.
@@ -176,6 +185,11 @@ impl UpOptions {
             has_joined || (file.token.is_none() && !file.no_node),
             "the configuration file is for a host that joins a cluster; run: kubus join --config FILE"
         );
+        // A copy's workloads would act beside the original's, on the same databases and queues.
+        ensure!(
+            self.restore.is_none() || self.replace || self.drill,
+            "--restore: pass --replace if the original cluster is gone, or --drill for a copy that reaches nothing outside itself"
+        );
         let has_input =
             self.flags.config.given().next().is_some() || self.config_file.is_some() || self.restore.is_some();
         let request = Request::new(*self.flags.config, &file, self.supervise, self.stage)?;
@@ -183,6 +197,7 @@ impl UpOptions {
         Ok(Request {
             file: self.config_name.or(self.config_file).map(std::path::absolute).transpose()?,
             restore: self.restore,
+            is_drill: self.drill,
             rotate_encryption_key: self.rotate_encryption_key,
             may_delete_data: self.delete_data,
             is_preview: self.print_config,

@@ -124,7 +124,7 @@ fn a_backup_is_restored_whole() {
         unpack(release, r#"xz -dc backup.xz >"$0""#, &file);
         assert_whole(
             release,
-            &Cluster::up_prepared(write_key, &["--runtime=sim", "--restore", file.to_str().unwrap()]),
+            &Cluster::up_prepared(write_key, &["--runtime=sim", "--restore", file.to_str().unwrap(), "--replace"]),
         );
     }
 }

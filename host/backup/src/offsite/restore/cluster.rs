@@ -235,6 +235,7 @@ fn start(
                 std::fs::rename(&newer, directory.join(NEWER_DIRECTORY))?;
             }
             up.arg("--restore").arg(directory.join(OBJECTS_FILE));
+            up.arg(if purpose == Purpose::Replacement { "--replace" } else { "--drill" });
             for (name, file) in [("oidc-ca-file", oidc::CA_FILE), ("acme-ca-file", acme::CA_FILE)] {
                 fields.extend(original.has(name).then(|| (name.to_owned(), json!(home.pki(file)))));
             }
@@ -306,7 +307,9 @@ fn finish(admin: &Admin, source: &Source, chosen: &Candidate, progress: &mut Pro
         }
     }
     if progress.is_drill() {
-        eprintln!("This drill's pods reach nothing outside it. Those with the host's network or a remote volume wait");
+        eprintln!(
+            "This drill's pods reach nothing outside it. Those with the host's network, a writable host path or a remote volume wait"
+        );
     }
     progress.is_running = false;
     progress.save(&admin.home)?;
