@@ -13,8 +13,14 @@ const STALL: Duration = Duration::from_millis(1_800);
 /// Below the ephemeral ports, and so free in the test's own network namespace.
 const WATCH_PORT: &str = "20443";
 
-/// Opens a watch that sends nothing, so that only a reset ends it.
+/// Opens a watch that sends nothing, so that only a reset ends it. Its firewall drops invalid packets, as ufw does.
 fn idle_watch(testbed: &Testbed, address: &str) -> Child {
+    kubus_tests::require::sandbox();
+    let firewall = format!(
+        "add table inet client; add chain inet client input {{ type filter hook input priority 0; }}; \
+         add rule inet client input tcp dport {WATCH_PORT} ct state invalid drop"
+    );
+    command::output(Command::new("nft").arg(firewall)).unwrap();
     testbed
         .kubus(&["create", "clusterrolebinding", "idle", "--clusterrole=view", "--serviceaccount=default:default"])
         .unwrap();

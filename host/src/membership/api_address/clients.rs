@@ -1,8 +1,9 @@
 //! Resets the connections of the address's former holder. A client that only listens, such as a watch, would not notice
 //! that they are gone.
 //!
-//! The holder lists its clients in the Lease. Its successor sends each a TCP acknowledgement with wrong numbers. The client
-//! responds with the right ones, and the successor's kernel, which does not know the connection, resets it. CTDB does the same.
+//! The holder lists its clients in the Lease. Its successor sends each a SYN-ACK with wrong numbers. The client responds
+//! with the right ones, and the successor's kernel, which does not know the connection, resets it. A plain acknowledgement
+//! would not pass a firewall or NAT: conntrack checks its numbers, but takes a SYN-ACK for a late retransmission.
 //!
 //! A host that gets the address back keeps its connections, except those that have retransmitted meanwhile. TCP's backoff
 //! would stall them for as long again as the address was gone.
@@ -97,7 +98,7 @@ impl Clients {
         let without_port = |ip: &Ipv4Addr| SockaddrIn::from(SocketAddrV4::new(*ip, 0));
         bind(raw.as_raw_fd(), &without_port(address.ip()))?;
         for client in clients.iter() {
-            let segment = acknowledgement(address, *client);
+            let segment = syn_ack(address, *client);
             // One client without a route must not keep the others waiting.
             _ = sendto(raw.as_raw_fd(), &segment, &without_port(client.ip()), MsgFlags::MSG_DONTWAIT);
         }
@@ -145,12 +146,12 @@ fn parse_endpoint(field: &str) -> Option<SocketAddrV4> {
     Some(SocketAddrV4::new(last_word.to_ne_bytes().into(), u16::from_str_radix(port, 16).ok()?))
 }
 
-/// A TCP header with only the flag ACK, and zero for both sequence numbers.
-fn acknowledgement(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
-    const FIVE_WORDS_AND_ACK: u16 = 0x5010;
+/// A TCP header with the flags SYN and ACK, and zero for both sequence numbers.
+fn syn_ack(from: SocketAddrV4, to: SocketAddrV4) -> Vec<u8> {
+    const FIVE_WORDS_AND_SYN_ACK: u16 = 0x5012;
     const WINDOW: u16 = 1_024;
     const CHECKSUM_INDEX: usize = 8;
-    let mut header = [from.port(), to.port(), 0, 0, 0, 0, FIVE_WORDS_AND_ACK, WINDOW, 0, 0];
+    let mut header = [from.port(), to.port(), 0, 0, 0, 0, FIVE_WORDS_AND_SYN_ACK, WINDOW, 0, 0];
     let addresses = [from.ip(), to.ip()].map(|ip| (ip.to_bits() >> 16) + (ip.to_bits() & 0xffff));
     let words = header.into_iter().chain([TCP_PROTOCOL, 2 * header.len() as u16]).map(u32::from);
     let sum: u32 = words.chain(addresses).sum();
