@@ -88,7 +88,7 @@ Node management:
   taint          Add, change or remove taints on nodes
   top            Show the CPU and memory usage of nodes or pods
   registry       Set the mirrors, CAs and credentials of image registries
-  volume         List and purge deleted local volumes, or start a lost one empty
+  volume         List, move, convert, restore and purge the local volumes of claims
 
 Other commands:
   cluster-info   Show the control plane's addresses and its current leader
@@ -256,7 +256,7 @@ pub(crate) enum Operation {
     /// Set the mirrors, CAs and credentials of image registries
     #[command(subcommand)]
     Registry(commands::registry::Command),
-    /// List and purge deleted local volumes, or start a lost one empty
+    /// List, move, convert, restore and purge the local volumes of claims
     #[command(subcommand)]
     Volume(commands::volume::Command),
     Wait(commands::wait::WaitArgs),
