@@ -93,7 +93,8 @@ fn make_plan(run: &Run<'_>) -> anyhow::Result<()> {
     let control_planes = all.iter().filter(|host| host.member.is_some()).count();
     let mut lines = Vec::new();
     let mut hosts = Vec::new();
-    let mut refusal = Ok(());
+    let mut all_down = Vec::new();
+    let mut all_lost = Vec::new();
     for host in selected {
         let name = &host.name;
         let Ok(description) = &host.description else {
@@ -117,11 +118,14 @@ fn make_plan(run: &Run<'_>) -> anyhow::Result<()> {
         lines.extend(down.iter().map(|line| format!("  Down meanwhile: {line}")));
         lines.extend(lost.iter().map(|line| format!("  Lost for good: {line}")));
         lines.extend(plan::risk(&entry, &members, &objects).map(|risk| format!("  It has to wait: {risk}")));
-        refusal = refusal.and(check_consent(run, &entry, &down, &lost));
+        all_down.extend(down);
+        all_lost.extend(lost);
         hosts.push(entry);
     }
     run.save(&lines, |_| {})?;
-    refusal.context("nothing was changed")?;
+    // One refusal names the flags that any of the hosts needs.
+    all_down.dedup();
+    check_consent(run, &all_down, &all_lost).context("nothing was changed")?;
     run.save(&[], |status| status.reboots = hosts)
 }
 
@@ -139,7 +143,7 @@ fn check_service(admin: &Admin, host: &Host) -> anyhow::Result<()> {
     checked.map_err(|error| anyhow::anyhow!("cannot reboot {}: {error:#}", host.name))
 }
 
-fn check_consent(run: &Run<'_>, host: &HostReboot, down: &[String], lost: &[String]) -> anyhow::Result<()> {
+fn check_consent(run: &Run<'_>, down: &[String], lost: &[String]) -> anyhow::Result<()> {
     let mut effects = Vec::new();
     let mut flags = Vec::new();
     if !down.is_empty() && !settings(run).allow_downtime {
@@ -150,19 +154,13 @@ fn check_consent(run: &Run<'_>, host: &HostReboot, down: &[String], lost: &[Stri
         effects.push(format!("delete {}", summary(lost)));
         flags.push("--delete-data");
     }
-    ensure!(
-        effects.is_empty(),
-        "the reboot of {} would {}; to accept that, add {}",
-        host.host,
-        effects.join(", and "),
-        flags.join(" ")
-    );
+    ensure!(effects.is_empty(), "the reboot would {}; to accept that, add {}", effects.join(", and "), flags.join(" "));
     Ok(())
 }
 
 /// Checks the host's pods again, since they change after the plan. The number of control planes does not.
 fn check_work(run: &Run<'_>, host: &HostReboot, work: &plan::Work<'_>) -> anyhow::Result<()> {
-    check_consent(run, host, &plan::downtime(host, usize::MAX, work), &plan::losses(work))
+    check_consent(run, &plan::downtime(host, usize::MAX, work), &plan::losses(work))
 }
 
 /// Also finds a control plane that does not respond, and so cannot tell its name.
