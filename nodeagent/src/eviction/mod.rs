@@ -5,6 +5,7 @@ pub(crate) mod rank;
 pub mod signal;
 pub(crate) mod storage;
 pub mod threshold;
+pub(crate) mod volume_disk;
 pub mod watch;
 
 use crate::image::collection::Policy;
@@ -73,6 +74,7 @@ impl Evictor {
         let mut last: Option<(String, Instant)> = None;
         while samples.changed().await.is_ok() {
             let Some(sample) = samples.borrow_and_update().clone() else { continue };
+            self.record_level(&sample).await;
             let findings = watch.look(&sample.host, Timestamp::now());
             health.send_if_modified(|known| {
                 let changed = known.pressures != findings.pressures;
@@ -86,6 +88,20 @@ impl Evictor {
             if let Some(due) = findings.due.filter(|_| !last.as_ref().is_some_and(waits)) {
                 last = self.relieve(&sample, &running, due).await.map(|uid| (uid, Instant::now()));
             }
+        }
+    }
+
+    async fn record_level(&self, sample: &Sample) {
+        let data_dir = self.context.node.data_dir.clone();
+        // Most simulated nodes have no directory.
+        if self.context.host.is_none() && !local_volumes::directory(&data_dir).exists() {
+            return;
+        }
+        let thresholds = self.settings.thresholds.clone();
+        let host = sample.host;
+        let record = move || volume_disk::record_level(&data_dir, &thresholds, &host);
+        if let Err(error) = volumes::blocking(record).await {
+            tracing::warn!(%error, "cannot record the eviction thresholds for the local volumes; retrying");
         }
     }
 
@@ -143,8 +159,8 @@ impl Evictor {
         all
     }
 
-    /// Reclaims a resource by removing images or deleted volumes if that helps, else by evicting a pod. Returns that
-    /// pod's uid.
+    /// Reclaims a resource, and returns the uid of the pod that it has evicted. A disk loses its unused images first, then
+    /// a pod that fills it, then its kept data, and then any pod.
     async fn relieve(
         &self,
         sample: &Sample,
@@ -159,8 +175,7 @@ impl Evictor {
             // The next measurement tells whether that was enough.
             return None;
         }
-        // After the images, which can be pulled again.
-        if on_disk && local_volumes::relieve(context, threshold).await {
+        if on_disk && local_volumes::finish_purges(context).await {
             return None;
         }
         let used = match threshold.signal.pressure() {
@@ -174,7 +189,15 @@ impl Evictor {
             used_bytes: used.get(uid).map(Written::total),
         };
         let candidates: Vec<Candidate> = running.iter().map(candidate).collect();
-        let Some(chosen) = rank::first(&candidates, threshold.signal) else {
+        let mut filler = None;
+        if local_volumes::can_relieve(context, threshold.signal, &sample.host) {
+            // A pod can start again, but purged data is lost, and that pod would take its space too.
+            filler = rank::first_filler(&candidates, threshold.signal, amount);
+            if filler.is_none() && local_volumes::relieve(context, threshold).await {
+                return None;
+            }
+        }
+        let Some(chosen) = filler.or_else(|| rank::first(&candidates, threshold.signal)) else {
             tracing::warn!(resource, "eviction threshold met, but no pod can be evicted");
             return None;
         };

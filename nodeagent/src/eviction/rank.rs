@@ -14,6 +14,10 @@ use std::sync::Arc;
 /// Pods of at least this priority are critical and never evicted.
 const CRITICAL: i32 = 2_000_000_000;
 
+/// A pod fills a disk if it exceeds its request by this part of the disk, or by this many bytes.
+const FILLER_DIVISOR: u64 = 100;
+const FILLER_BYTES: u64 = 256 << 20;
+
 /// A pod that runs.
 #[derive(Clone, Debug)]
 pub struct Candidate {
@@ -42,15 +46,29 @@ fn requested(pod: &Pod, resource: &str) -> i64 {
 }
 
 /// The pod to evict: first those that exceed their requests, then by priority, then by the excess.
-pub fn first(candidates: &[Candidate], signal: Signal) -> Option<&Candidate> {
+pub fn first<'a>(candidates: impl IntoIterator<Item = &'a Candidate>, signal: Signal) -> Option<&'a Candidate> {
     let key = |candidate: &&Candidate| {
-        let request = requested(&candidate.pod, signal.resource());
-        let over = candidate.used_bytes.map(|used| i64::try_from(used).unwrap_or(i64::MAX).saturating_sub(request));
+        let over = excess(candidate, signal);
         let priority = candidate.pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
         // Assume the worst of a pod that was not measured.
         (Reverse(over.is_none_or(|over| over > 0)), priority, Reverse(over.unwrap_or(i64::MAX)))
     };
-    candidates.iter().filter(|candidate| !is_critical(&candidate.pod)).min_by_key(key)
+    candidates.into_iter().filter(|candidate| !is_critical(&candidate.pod)).min_by_key(key)
+}
+
+/// The same among the pods that fill a disk. The node does not count their inodes.
+pub fn first_filler(candidates: &[Candidate], signal: Signal, disk: Amount) -> Option<&Candidate> {
+    if !matches!(signal, Signal::Disk | Signal::ImageDisk) {
+        return None;
+    }
+    let tolerated = (disk.capacity / FILLER_DIVISOR).min(FILLER_BYTES).cast_signed();
+    first(candidates.iter().filter(|candidate| excess(candidate, signal) > Some(tolerated)), signal)
+}
+
+/// The bytes that a pod uses beyond its request.
+fn excess(candidate: &Candidate, signal: Signal) -> Option<i64> {
+    let request = requested(&candidate.pod, signal.resource());
+    candidate.used_bytes.map(|used| i64::try_from(used).unwrap_or(i64::MAX).saturating_sub(request))
 }
 
 /// Why a pod had to go, in kubelet's words.
@@ -109,6 +127,21 @@ mod tests {
             let all: Vec<_> = pods.iter().map(candidate).collect();
             let found = first(&all, Signal::Memory).and_then(|found| found.pod.metadata.name.as_deref());
             assert_eq!(found, expected, "{pods:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_pod_that_uses_much_of_a_disk_fills_it() {
+        let disk = Amount { capacity: 100 << 30, available: 0 };
+        for (signal, used, expected) in
+            [(Signal::Disk, 256, None), (Signal::ImageDisk, 257, Some("writer")), (Signal::DiskFiles, 900, None)]
+        {
+            let all = [("low", -1, 1), ("writer", 0, used), ("system", CRITICAL, 900)].map(|(name, priority, used)| {
+                let used_bytes: Option<u64> = Some(used << 20);
+                Candidate { pod: pod(name, priority, ""), containers: BTreeMap::new(), used_bytes }
+            });
+            let found = first_filler(&all, signal, disk).and_then(|found| found.pod.metadata.name.as_deref());
+            assert_eq!(found, expected, "{signal:?} {used}");
         }
     }
 

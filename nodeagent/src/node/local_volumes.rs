@@ -11,9 +11,10 @@ use crate::api::{ApiFailure, Change, NodeApi};
 use crate::event::Recorder;
 use crate::eviction::signal::Signal;
 use crate::eviction::threshold::Threshold;
+use crate::eviction::volume_disk::VolumeDisk;
 use crate::pod::context::Context;
 use crate::pod::volumes::{Cause, blocking, helper};
-use crate::runtime::Runtime;
+use crate::runtime::{HostCounters, Runtime};
 use deleted::Deleted;
 use futures::StreamExt;
 use holds::Holds;
@@ -28,7 +29,6 @@ use kubus_proto::storage::{CREATE_DIRECTORY, LOCAL_FINALIZER, VOLUME_PROTECTION,
 use kubus_volumes::standby::leave_lineage;
 use kubus_volumes::{Users, Volume, old_copies, refuse_mount_at, refuse_mounts_below};
 use serde_json::{Map, Value, json};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -311,23 +311,28 @@ impl Reclaimer {
     }
 }
 
+/// Removes the files of what is being purged anyway. Returns whether there were any.
+pub(crate) async fn finish_purges(context: &Context) -> bool {
+    let deleted = Deleted::new(&directory(&context.node.data_dir));
+    deleted.needs_sweep() && deleted.sweep(context.runtime.as_ref()).await
+}
+
+/// Whether the node keeps data that it may purge, on the disk that `signal` measures.
+pub(crate) fn can_relieve(context: &Context, signal: Signal, host: &HostCounters) -> bool {
+    let data_dir = &context.node.data_dir;
+    VolumeDisk::measure(data_dir, host).is_measured_by(signal, host)
+        && Deleted::new(&directory(data_dir)).list().iter().any(|kept| kept.expires)
+}
+
 /// Purges deleted volumes, oldest first, until an eviction threshold of their disk is no longer met. Returns whether it
 /// purged any.
 pub(crate) async fn relieve(context: &Context, threshold: Threshold) -> bool {
     let runtime = context.runtime.as_ref();
-    let data_dir = &context.node.data_dir;
-    let root = directory(data_dir);
-    let device = |path: &Path| path.metadata().ok().map(|found| found.dev());
-    let deleted = Deleted::new(&root);
-    let mut has_purged = deleted.needs_sweep() && deleted.sweep(runtime).await;
-    if device(&root) != device(data_dir) {
-        return has_purged;
-    }
+    let deleted = Deleted::new(&directory(&context.node.data_dir));
+    let mut has_purged = false;
     for kept in deleted.list().into_iter().filter(|kept| kept.expires) {
         let Ok(host) = runtime.host().await else { break };
-        let is_their_disk = matches!(threshold.signal, Signal::Disk | Signal::DiskFiles)
-            || host.image_disk.capacity_bytes == host.disk.capacity_bytes;
-        if !is_their_disk || !threshold.is_met(threshold.signal.read(&host)) {
+        if !threshold.is_met(threshold.signal.read(&host)) {
             break;
         }
         tracing::warn!(uid = kept.uid, "purging a deleted volume early, to avoid an eviction");

@@ -15,7 +15,7 @@ use kubus_proto::local_data::{DELETED_VOLUMES, PURGE_PREFIX};
 use kubus_proto::sized_volumes::{Format, capacity_bytes, is_sized, is_thin};
 use kubus_volumes::deleted::{DIRECTORY, PURGING, purge};
 use kubus_volumes::old_copies::{self, OldCopy};
-use kubus_volumes::{Snapshots, rename_durably};
+use kubus_volumes::{Snapshots, Space, rename_durably};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, ErrorKind, Write};
@@ -24,8 +24,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::SystemTime;
 
-/// A disk is nearly full if less than a tenth of it is free, and also less than this many bytes or inodes.
-const RESERVE_BYTES: u64 = 2 << 30;
+/// A disk is nearly full if less than a tenth of its inodes are free, and also fewer than this.
 const RESERVE_INODES: u64 = 100_000;
 
 const DATA: &str = "data";
@@ -201,12 +200,9 @@ impl Deleted {
 
     /// Whether the disk of the volumes is nearly full. Eviction may be off, or watch another disk.
     pub fn is_short_of_space(&self) -> bool {
-        let is_short = |available: u64, total: u64, reserve: u64| available < reserve.min(total / 10);
-        nix::sys::statvfs::statvfs(&self.root).is_ok_and(|disk| {
-            let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
-            is_short(bytes(disk.blocks_available()), bytes(disk.blocks()), RESERVE_BYTES)
-                || is_short(disk.files_free(), disk.files(), RESERVE_INODES)
-        })
+        let lacks_inodes = nix::sys::statvfs::statvfs(&self.root)
+            .is_ok_and(|disk| disk.files_free() < RESERVE_INODES.min(disk.files() / 10));
+        lacks_inodes || Space::measure(&self.root).is_ok_and(Space::needs_purge)
     }
 }
 
