@@ -21,6 +21,7 @@ pub const FILES: &str = "files";
 pub const MOUNT_POINT: &str = "mnt";
 /// In a block device's `stat` file, from 0.
 const WRITTEN_SECTORS_FIELD: usize = 6;
+const SMALL_SECTOR_BYTES: nix::libc::c_long = 4_096;
 const EXT4_BLOCK_BYTES: u64 = 4_096;
 /// Where the superblock has the number of blocks.
 const EXT4_BLOCK_COUNT_OFFSET: u64 = 1_028;
@@ -50,6 +51,12 @@ pub fn supported_formats() -> Vec<Format> {
     };
     let has_loops = Path::new("/dev/loop-control").exists() && ["losetup", "mount"].iter().all(has_tool);
     Format::ALL.into_iter().filter(|format| has_loops && is_supported(format)).collect()
+}
+
+/// An old kernel with large pages mounts only sectors of that size. The list is missing until Btrfs is loaded.
+fn supports_small_sectors() -> bool {
+    let Ok(sizes) = fs::read_to_string("/sys/fs/btrfs/features/supported_sectorsizes") else { return true };
+    sizes.split_whitespace().any(|size| size.parse() == Ok(SMALL_SECTOR_BYTES))
 }
 
 /// See [`Image::write_stamp`].
@@ -102,9 +109,12 @@ impl Image {
         // Btrfs writes whole nodes for each sync, and reserves several for each dirty range. A page is the smallest.
         let page_bytes = sysconf(SysconfVar::PAGE_SIZE)?.ok_or(io::ErrorKind::Unsupported)?;
         let node_size = format!("--nodesize={page_bytes}");
+        // Before 6.7, mkfs takes the page size, and the image would not mount under a kernel with smaller pages.
+        let sector_bytes = if supports_small_sectors() { SMALL_SECTOR_BYTES } else { page_bytes };
+        let sector_size = format!("--sectorsize={sector_bytes}");
         // A discard would give the reserved blocks back to the node.
         let options: &[&str] = match self.format {
-            Format::Btrfs => &["--quiet", "--nodiscard", "--metadata=single", &node_size],
+            Format::Btrfs => &["--quiet", "--nodiscard", "--metadata=single", &node_size, &sector_size],
             Format::Ext4 => &["-q", "-m0", "-b4096", "-Enodiscard,lazy_itable_init=0"],
             Format::Block => return Ok(()),
         };
