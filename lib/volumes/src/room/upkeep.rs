@@ -158,7 +158,7 @@ impl Upkeep {
         if !is_worthwhile(&before) {
             return Ok(());
         }
-        compaction.run(&before, || {
+        compaction.run(&self.volume.clone(), &before, || {
             let facts = self.adjust(image, size)?;
             if facts.is_cramped() || is_urgent(&facts) {
                 _ = self.give_up_snapshots();

@@ -45,6 +45,19 @@ pub fn read(file: &File) -> io::Result<IFlags> {
     }
 }
 
+/// Btrfs gives the flag `m` to a file whose data does not compress. This takes back those that `compress` has caused.
+pub fn keep_compressible(files: &[&File], compress: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let earlier: Vec<IFlags> = files.iter().copied().map(read).collect::<io::Result<_>>()?;
+    let result = compress();
+    for (file, earlier) in files.iter().zip(earlier) {
+        let present = read(file)?;
+        if present.difference(earlier).contains(NO_COMPRESSION) {
+            ioctl_setflags(file, present.difference(NO_COMPRESSION))?;
+        }
+    }
+    result
+}
+
 /// As `lsattr` prints them, without those that only describe a file system's layout.
 pub fn letters(flags: IFlags) -> String {
     LETTERS.iter().filter(|(flag, _)| flags.contains(*flag)).map(|(_, letter)| letter).collect()

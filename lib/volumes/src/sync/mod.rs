@@ -6,7 +6,7 @@
 
 mod attributes;
 mod chunks;
-mod flags;
+pub mod flags;
 mod index;
 mod inspection;
 mod outline;
