@@ -12,7 +12,7 @@ use kubus_os::retry::Backoff;
 use kubus_proto::sized_volumes::{Format, Size};
 use kubus_volumes::Volume;
 use kubus_volumes::standby::{
-    GROUP_LIMIT, Outdated, RoundId, Source, Target, drop_snapshots, left_lineage, read_lineage,
+    Difference, GROUP_LIMIT, Outdated, RoundId, Source, Target, drop_snapshots, left_lineage, read_lineage,
 };
 use std::io;
 use std::path::Path;
@@ -189,6 +189,11 @@ impl Task {
 
     pub(super) fn round_ended(&mut self, attempt: Attempt, result: &io::Result<Option<RoundId>>, now: Duration) {
         let Attempt { round: Outgoing { volumes, sources, began, standby, .. }, duties } = attempt;
+        let difference = result.as_ref().err().and_then(Difference::from_error);
+        if let Some(volume) = difference.and_then(|difference| volumes.get(difference.index)) {
+            let message = format!("The standby of {volume} on {standby} has other files, so it gets a full copy");
+            self.shared.recorder.record_node(&self.shared.node, true, "StandbyDiffered", message);
+        }
         for ((name, source), (epoch, is_last)) in volumes.iter().zip(sources).zip(duties) {
             let Some(entry) = self.entries.get_mut(name) else { continue };
             entry.job = None;

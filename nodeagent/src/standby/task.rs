@@ -8,6 +8,7 @@ use super::lag::Moment;
 use super::nodes::Nodes;
 use super::{Command, Hold, Message, Published, Standbys, now};
 use crate::api::{ApiFailure, Change, NodeApi};
+use crate::event::Recorder;
 use crate::network::Network;
 use crate::node::local_volumes;
 use futures::StreamExt;
@@ -39,6 +40,7 @@ const FULL_COPY_LIMIT: usize = 2;
 pub struct Shared {
     pub bus: Bus,
     pub api: Arc<dyn NodeApi>,
+    pub recorder: Recorder,
     pub node: String,
     /// The directory of the local volumes.
     pub root: PathBuf,
@@ -54,6 +56,7 @@ impl Shared {
         let root = local_volumes::directory(data_dir);
         Arc::new(Self {
             bus,
+            recorder: Recorder::start(api.clone(), node),
             api,
             node: node.to_owned(),
             replicas: Replicas::open(&root),

@@ -12,7 +12,7 @@ mod tracker;
 mod upkeep;
 mod usage;
 
-pub(crate) use plan::{Layout, initial};
+pub(crate) use plan::{Intake, Layout, initial};
 pub use upkeep::Upkeep;
 pub(crate) use usage::{Stamp, file_system_bytes, file_system_id, limit_chunks, live_bytes};
 
@@ -32,6 +32,18 @@ pub(crate) fn widen(volume: &Volume, image: &Image, size: Size) -> io::Result<()
 /// Gives a mounted volume the room for the data that it has now.
 pub(crate) fn fit(volume: &Volume, image: &Image, size: Size) -> io::Result<()> {
     change(volume, image, size, plan::next)
+}
+
+/// Gives a mounted replica what room the node's disk has for the next part of a stream.
+pub(crate) fn admit(replica: &Volume, image: &Image, size: Size) -> io::Result<Intake> {
+    let facts = measure(replica, image, size)?;
+    let (layout, intake) = plan::for_reception(&facts);
+    apply(replica, image, facts.usage, layout).map(|()| intake)
+}
+
+/// The next shorter length of a mounted replica, if it has blocks that it no longer needs.
+pub(crate) fn cut_length(replica: &Volume, image: &Image, size: Size, is_thorough: bool) -> io::Result<Option<u64>> {
+    Ok(plan::cut_length(&measure(replica, image, size)?, is_thorough))
 }
 
 /// Whether a mounted volume must give up the snapshots for its standby, or its pods' writes would soon fail.

@@ -17,6 +17,12 @@ const HEADROOM_BYTES: u64 = 256 * MEBIBYTE;
 const SURPLUS_BYTES: u64 = 1_024 * MEBIBYTE;
 /// The smallest resize, which also covers the gaps between chunks.
 const STEP_BYTES: u64 = 16 * MEBIBYTE;
+/// How much a replica receives between two plans. That is well within the headroom.
+const RECEPTION_BYTES: u64 = 64 * MEBIBYTE;
+/// A replica keeps a surplus of this part of what it needs, unless the disk is short of space.
+const REPLICA_SURPLUS_DIVISOR: u64 = 8;
+/// The most by which one resize cuts a replica. Btrfs first moves the data that is there.
+const CUT_BYTES: u64 = 256 * MEBIBYTE;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Activity {
@@ -42,6 +48,14 @@ pub struct Layout {
     pub length_bytes: u64,
     /// From the start of the image.
     pub reserved_bytes: u64,
+}
+
+/// What a replica may receive before the next plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Intake {
+    pub bytes: u64,
+    /// What the disk lacks for the usual headroom. Without that, the replica has only the room in its image.
+    pub lacking_bytes: u64,
 }
 
 impl Facts {
@@ -84,11 +98,19 @@ impl Facts {
         with_headroom.max(self.occupied_bytes() + LEAST_MARGIN_BYTES).max(self.shortest_bytes())
     }
 
+    /// The most that the image can occupy above the disk's floor.
+    fn affordable_bytes(&self) -> u64 {
+        self.usage.allocated_bytes + self.spare_bytes
+    }
+
+    fn is_unaffordable(&self) -> bool {
+        self.usage.length_bytes > self.affordable_bytes() + self.spare_bytes / 4
+    }
+
     /// Keeps a length within the limit of the claim and of the node's disk.
     fn bounded(&self, length_bytes: u64) -> u64 {
-        let affordable = self.usage.allocated_bytes + self.spare_bytes;
         let length = length_bytes.clamp(self.size.bytes, self.size.bytes.saturating_mul(LENGTH_FACTOR));
-        length.min(affordable).max(self.shortest_bytes()) / MEBIBYTE * MEBIBYTE
+        length.min(self.affordable_bytes()).max(self.shortest_bytes()) / MEBIBYTE * MEBIBYTE
     }
 
     fn wanted_length(&self) -> u64 {
@@ -135,9 +157,37 @@ pub fn next(facts: &Facts) -> Layout {
     facts.with_length(next_length(facts))
 }
 
+/// The layout of a replica that is about to receive data. It reserves nothing below the disk's floor.
+pub fn for_reception(facts: &Facts) -> (Layout, Intake) {
+    // Btrfs may write anywhere within the length.
+    let shorter = facts.bounded(u64::MAX).max(facts.occupied_bytes());
+    let must_shrink = facts.is_unaffordable() && shorter + STEP_BYTES <= facts.usage.length_bytes;
+    let length_bytes = if must_shrink { shorter } else { facts.longest_bytes() };
+    let needed_bytes = facts.needed_reservation().min(facts.size.bytes.saturating_mul(LENGTH_FACTOR));
+    let reserved_bytes = needed_bytes.min(length_bytes).min(facts.affordable_bytes());
+    let lacking_bytes = needed_bytes.saturating_sub(facts.affordable_bytes());
+    // A stream of small files takes more room than it has bytes.
+    let room_bytes = reserved_bytes.saturating_sub(facts.usage.taken_bytes() + STEP_BYTES) / 4;
+    let bytes = if lacking_bytes == 0 { RECEPTION_BYTES } else { room_bytes.min(RECEPTION_BYTES) };
+    (Layout { length_bytes, reserved_bytes }, Intake { bytes, lacking_bytes })
+}
+
+/// The next length of a replica that has blocks to return to the disk, as after a full copy has replaced its data.
+/// Unless it `is_thorough`, some stay for the next large round.
+pub fn cut_length(facts: &Facts, is_thorough: bool) -> Option<u64> {
+    let needed = facts.needed_reservation();
+    let allocated = facts.usage.allocated_bytes;
+    let tolerated = if is_thorough { 0 } else { (needed / REPLICA_SURPLUS_DIVISOR).max(HEADROOM_BYTES) };
+    if allocated <= needed + tolerated.min(facts.spare_bytes).max(2 * STEP_BYTES) {
+        return None;
+    }
+    let length = needed.max(allocated.saturating_sub(CUT_BYTES) / MEBIBYTE * MEBIBYTE);
+    (length < facts.usage.length_bytes).then_some(length)
+}
+
 /// Each resize is a commit, so small differences stay.
 fn next_length(facts: &Facts) -> u64 {
-    let Facts { size, usage, spare_bytes, .. } = *facts;
+    let Facts { size, usage, .. } = *facts;
     let length = usage.length_bytes;
     if facts.has_surplus() {
         // Only cutting the image returns blocks. The next plan grows it again, without them.
@@ -150,10 +200,9 @@ fn next_length(facts: &Facts) -> u64 {
         let is_urgent = facts.lacks_metadata() && length < facts.occupied_bytes() && wanted - length >= STEP_BYTES;
         return if wanted - length >= step || reaches_size || is_urgent { wanted } else { length };
     }
-    let is_unaffordable = length > usage.allocated_bytes + spare_bytes + spare_bytes / 4;
     let is_oversized = facts.activity == Activity::Idle && length > wanted + wanted / 4;
     let shorter = wanted.max(facts.occupied_bytes());
-    let must_shrink = facts.is_full() || is_unaffordable || is_oversized;
+    let must_shrink = facts.is_full() || facts.is_unaffordable() || is_oversized;
     if must_shrink && shorter + STEP_BYTES <= length { shorter } else { length }
 }
 
@@ -240,6 +289,33 @@ mod tests {
         };
         assert_eq!([3_480, 3_481].map(|data| with_metadata_chunks(data, 4_000).is_cramped()), [false, true]);
         assert_eq!(planned(with_metadata_chunks(1_000, 1_700)), [2_264, 1_520]);
+    }
+
+    #[test]
+    fn replica_reserves_nothing_below_the_floor_and_still_uses_its_image() {
+        for (case, data, spare, expected) in [
+            ("on an empty disk", 1_024, 20_000, [21_024, 1_280, 64, 0]),
+            ("near the floor", 1_024, 100, [1_124, 1_124, 21, 156]),
+            ("at the floor, with room in its image", 800, 0, [1_024, 1_024, 52, 32]),
+            ("at the floor, and full", 1_008, 0, [1_024, 1_024, 0, 240]),
+        ] {
+            let mut replica = Facts { spare_bytes: spare * MEBIBYTE, ..facts(8_000, 8_000, data, data, Idle) };
+            replica.usage.allocated_bytes = 1_024 * MEBIBYTE;
+            let (layout, intake) = for_reception(&replica);
+            let found = [layout.length_bytes, layout.reserved_bytes, intake.bytes, intake.lacking_bytes];
+            assert_eq!(found.map(|bytes| bytes / MEBIBYTE), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn replica_is_cut_in_steps_and_further_on_a_full_disk() {
+        for (allocated, spare, expected) in
+            [(2_304, 20_000, Some(2_048)), (1_500, 20_000, None), (1_500, 0, Some(1_280)), (1_300, 0, None)]
+        {
+            let mut replica = Facts { spare_bytes: spare * MEBIBYTE, ..facts(8_000, 8_000, 1_024, 1_024, Idle) };
+            replica.usage.allocated_bytes = allocated * MEBIBYTE;
+            assert_eq!(cut_length(&replica, false).map(|bytes| bytes / MEBIBYTE), expected, "{allocated} {spare}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The messages of a round, as MessagePack on a byte stream. A list has an item for each of the round's volumes.
 
 use super::RoundId;
+use crate::sync::{Mark, Position};
 use kubus_api::lineage::Lineage;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -47,7 +48,26 @@ pub enum Frame {
     /// Release 0.6.0 sends this in place of a commit without streams.
     Unchanged,
     Failed(String),
+    /// After a round, the primary may ask for the marks of a part of a snapshot. Release 0.6.0 has hung up by then.
+    Compare {
+        index: usize,
+        snapshot: RoundId,
+        start: Position,
+    },
+    Marks(Vec<Mark>),
 }
+
+/// The error that the peer has sent.
+#[derive(Debug)]
+pub struct PeerFailure(String);
+
+impl std::fmt::Display for PeerFailure {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "on the other node: {}", self.0)
+    }
+}
+
+impl std::error::Error for PeerFailure {}
 
 /// One side's connection.
 pub struct Link<S>(BufReader<S>);
@@ -69,7 +89,7 @@ impl<S: Read + Write> Link<S> {
 
     pub fn receive(&mut self) -> io::Result<Frame> {
         match rmp_serde::from_read(self.0.by_ref().take(FRAME_LIMIT_BYTES)) {
-            Ok(Frame::Failed(message)) => Err(io::Error::other(format!("on the other node: {message}"))),
+            Ok(Frame::Failed(message)) => Err(io::Error::other(PeerFailure(message))),
             Ok(frame) => Ok(frame),
             Err(_) => {
                 Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the connection to the other node has ended"))

@@ -6,15 +6,20 @@
 //! Without a common snapshot, the two lineages decide. A full copy replaces a replica only if it descends from it, and a
 //! primary that is older than its replica sends nothing.
 
+mod comparison;
 mod frames;
+mod holes;
 mod lineage;
 mod receive;
+mod replica_room;
 mod replicas;
 #[cfg(test)]
 mod round_tests;
 mod send;
+mod stream_version;
 mod subvolumes;
 
+pub use comparison::Difference;
 pub use lineage::{Outdated, leave_lineage, left_lineage, read_lineage};
 pub use replicas::{Replicas, Target};
 pub use send::{Request, Source, Unsent, drop_snapshots, send};

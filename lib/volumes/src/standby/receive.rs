@@ -2,22 +2,20 @@
 
 use super::RoundId;
 use super::frames::{CHUNK_BYTES, Frame, Link, Synced, decompress, unexpected};
+use super::holes::HolePuncher;
+use super::replica_room::{Allowance, Reception, require_first_blocks};
 use super::replicas::{Replicas, Target, remove_all_but};
 use super::subvolumes::{Namespace, Top, in_namespace};
-use crate::room;
-use crate::space::Space;
-use crate::volume::Volume;
 use kubus_api::lineage::Lineage;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Instant;
 
 /// After so many refused differences, the standby asks for a full copy. Its round stays until that has arrived.
 const REFUSAL_LIMIT: u32 = 3;
-/// How much is received between two reservations. Each reserves more than this.
-const RESERVATION_INTERVAL_BYTES: usize = 64 << 20;
 
 /// A snapshot that is complete and synced, but not yet recorded.
 struct Received {
@@ -29,9 +27,14 @@ struct Received {
 impl Replicas {
     /// Serves one round of these volumes. It counts for all of them or for none.
     pub fn receive(&self, targets: &[Target], stream: impl Read + Write + Send) -> io::Result<()> {
+        let began = Instant::now();
         let mut link = Link::new(stream);
-        let result = in_namespace(self.root(), |namespace| self.exchange(namespace, targets, &mut link));
-        link.finish(result)
+        let result = in_namespace(self.root(), |namespace| {
+            self.exchange(namespace, targets, &mut link).map(|()| self.serve_comparison(namespace, targets, &mut link))
+        });
+        let result = link.finish(result);
+        self.trim(targets, result.is_err(), began.elapsed());
+        result
     }
 
     fn exchange(
@@ -52,7 +55,9 @@ impl Replicas {
                     let target =
                         targets.get(index).filter(|_| !received.contains_key(&index)).ok_or_else(unexpected)?;
                     let top = self.prepare(namespace, target, is_full.then_some(&lineage))?;
-                    self.apply(namespace, target, &top, link)?;
+                    let reception = Reception { is_full, allocated_bytes: top.image.allocated_bytes() };
+                    self.session(&target.directory, |session| session.reception = Some(reception));
+                    self.apply(namespace, target, &top, round, link)?;
                     verify(&top, round)?;
                     received.insert(index, Received { top, snapshot: round, lineage });
                 }
@@ -90,7 +95,7 @@ impl Replicas {
         let replica = self.replica(directory);
         if !self.exists(directory) {
             self.forget(directory)?;
-            Space::measure(self.root())?.require_reserve()?;
+            require_first_blocks(&replica, target)?;
             replica.create_empty(target.size())?;
         }
         let top = namespace.mount(&replica)?;
@@ -106,41 +111,37 @@ impl Replicas {
         namespace: &Namespace,
         target: &Target,
         top: &Top,
+        round: RoundId,
         link: &mut Link<impl Read + Write>,
     ) -> io::Result<()> {
-        let replica = self.replica(&target.directory);
-        reserve(&replica, top, target)?;
+        let mut allowance = Allowance::new(self.replica(&target.directory), top, target)?;
         // It trusts the paths in its stream.
         let arguments: [&Path; 4] = ["--quiet".as_ref(), "receive".as_ref(), "--chroot".as_ref(), &top.path];
         let mut receiver = namespace.start(&arguments, Stdio::piped(), Stdio::null())?;
-        let mut input = receiver.child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let mut input = HolePuncher::new(&mut receiver.child, top.snapshot_path(round))?;
         let mut buffer = vec![0; CHUNK_BYTES];
-        let mut unreserved_bytes = 0;
         let written = loop {
             let data = match link.receive()? {
                 Frame::Data(block) => decompress(&block, &mut buffer)?,
                 Frame::End => break Ok(()),
                 _ => return Err(unexpected()),
             };
-            if let Err(error) = input.write_all(data) {
-                break Err(error);
-            }
-            unreserved_bytes += data.len();
-            if unreserved_bytes >= RESERVATION_INTERVAL_BYTES {
-                unreserved_bytes = 0;
-                reserve(&replica, top, target)?;
+            match input.feed(data) {
+                Ok(stored_bytes) => allowance.spend(stored_bytes)?,
+                Err(error) => break Err(error),
             }
         };
         drop(input);
-        receiver.finish().inspect_err(|_| self.session(&target.directory, |session| session.refusals += 1))?;
-        written
+        let result = match written {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+            written => receiver.finish().and(written),
+        };
+        // A full copy would need even more room.
+        if result.is_err() && !allowance.is_short() {
+            self.session(&target.directory, |session| session.refusals += 1);
+        }
+        result
     }
-}
-
-/// A replica stops growing before the node's own volumes do.
-fn reserve(replica: &Volume, top: &Top, target: &Target) -> io::Result<()> {
-    Space::measure(replica.root())?.require_reserve()?;
-    room::widen(replica, &top.image, target.size())
 }
 
 /// `btrfs receive` syncs nothing, so its snapshot can look complete and have other data after a power cut.

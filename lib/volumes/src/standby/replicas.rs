@@ -3,6 +3,7 @@
 use super::RoundId;
 use super::frames::Synced;
 use super::lineage;
+use super::replica_room::Reception;
 use super::subvolumes::{Top, in_namespace};
 use crate::image::{FILES, btrfs};
 use crate::old_copies::{hold, set_aside_replica, set_aside_until_purged};
@@ -45,6 +46,7 @@ pub(super) struct Session {
     pub mount: Option<File>,
     /// How many differences in a row `btrfs receive` has refused.
     pub refusals: u32,
+    pub reception: Option<Reception>,
 }
 
 /// The caller works on a replica with one thread at a time.

@@ -1,11 +1,19 @@
 //! Rounds between two directories on real Btrfs images. They need root and loop devices.
 
-use super::{Outdated, Replicas, Request, RoundId, Source, Target, Unsent, send};
-use crate::{Size, Users, Volume, old_copies};
-use std::fs;
+use super::stream_version::StreamVersion;
+use super::subvolumes::in_namespace;
+use super::{Difference, Outdated, Replicas, Request, RoundId, Source, Target, Unsent, drop_snapshots, send};
+use crate::image::btrfs;
+use crate::sync::flags;
+use crate::view::used_and_available;
+use crate::{Size, Space, Upkeep, Users, Volume, old_copies, room};
+use rustix::fs::{FallocateFlags, fallocate};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 const NAMES: [&str; 2] = ["shop_data_1.sized", "shop_log_2.sized"];
@@ -22,8 +30,11 @@ fn targets() -> Vec<Target> {
 struct Node {
     replicas: Replicas,
     sources: Vec<Source>,
+    is_forced: bool,
     root: TempDir,
     abandoned_round: String,
+    /// The directory above, which has the node's eviction level.
+    _data: TempDir,
 }
 
 /// A connection that breaks after so many bytes.
@@ -61,9 +72,17 @@ struct Outcome {
 
 impl Node {
     fn new() -> Self {
-        let root = tempfile::tempdir().expect("a directory");
+        let data = tempfile::tempdir().expect("a directory");
+        let root = tempfile::tempdir_in(data.path()).expect("a directory");
         let sources = NAMES.map(|name| Source::new(Volume::at(&root.path().join(name)), size())).into();
-        Self { replicas: Replicas::open(root.path()), sources, root, abandoned_round: String::new() }
+        Self {
+            replicas: Replicas::open(root.path()),
+            sources,
+            is_forced: false,
+            root,
+            abandoned_round: String::new(),
+            _data: data,
+        }
     }
 
     fn with_volumes() -> Self {
@@ -87,7 +106,7 @@ impl Node {
     fn round(&mut self, standby: &Self, limit: usize) -> Outcome {
         let request = Request {
             id: RoundId::new(0),
-            is_forced: false,
+            is_forced: self.is_forced,
             users: &Users::new(self.root.path()),
             abandoned_round: &self.abandoned_round,
             on_compared: &|| {},
@@ -229,7 +248,7 @@ fn rolled_back_primary_sends_nothing_until_the_newer_round_is_abandoned() {
 fn full_copy_of_a_descendant_replaces_the_replica_and_a_lost_ledger_does_not() {
     let mut nodes = [Node::with_volumes(), Node::new()];
     first_round(&mut nodes);
-    nodes[0].sources.iter().for_each(|source| super::drop_snapshots(&source.volume).expect("dropped"));
+    nodes[0].sources.iter().for_each(|source| drop_snapshots(&source.volume).expect("dropped"));
     nodes[0].write("orders", b"1");
     first_round(&mut nodes);
     let root = nodes[1].root.path();
@@ -238,4 +257,153 @@ fn full_copy_of_a_descendant_replaces_the_replica_and_a_lost_ledger_does_not() {
     fs::write(root.join(".standbys/rounds.json"), "{").expect("damaged");
     Replicas::open(root);
     assert_eq!(old_copies::list(root).iter().map(|copy| copy.expires).collect::<Vec<_>>(), [false; 2]);
+}
+
+impl Node {
+    /// Opens a file of the first volume, which stays mounted for it.
+    fn open(&self, name: &str) -> File {
+        let open =
+            |files: &Path| File::options().read(true).write(true).create(true).truncate(false).open(files.join(name));
+        self.sources[0].volume.with_files(open).expect("opened")
+    }
+
+    /// Gives the mounted first volume the room that the node's upkeep would.
+    fn widen(&self) {
+        let volume = &self.sources[0].volume;
+        room::widen(volume, &volume.btrfs_image().expect("an image"), size()).expect("widened");
+    }
+
+    fn replica_mebibytes(&self) -> u64 {
+        self.replicas.replica(NAMES[0]).allocated_bytes() >> 20
+    }
+
+    /// A round that ends with a comparison of the first volume.
+    fn compared_round(&mut self, standby: &Self) -> io::Result<Option<RoundId>> {
+        self.sources[0].comparison.due_at = Instant::now();
+        self.is_forced = true;
+        self.round(standby, usize::MAX).result
+    }
+
+    fn has_finished_comparison(&self) -> bool {
+        self.sources[0].comparison.due_at > Instant::now() + Duration::from_hours(1)
+    }
+}
+
+fn append_noise(file: &File, mebibytes: usize) {
+    let block = noise(1, MEBIBYTE);
+    let start = file.metadata().expect("read").len();
+    for index in 0..mebibytes {
+        file.write_all_at(&block, start + (index * MEBIBYTE) as u64).expect("written");
+    }
+    file.sync_all().expect("synced");
+}
+
+#[test]
+fn holes_stay_holes_in_both_stream_versions() {
+    for version in [StreamVersion::first(), StreamVersion::default()] {
+        let mut nodes = [Node::with_volumes(), Node::new()];
+        nodes[0].sources[0].stream_version = version;
+        let disk = nodes[0].open("disk");
+        for mebibyte in [0, 20, 40, 60] {
+            disk.write_all_at(&noise(mebibyte, MEBIBYTE), u64::from(mebibyte) << 20).expect("written");
+        }
+        first_round(&mut nodes);
+        for offset in [20 << 20, 60 << 20] {
+            fallocate(&disk, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, 1 << 20).expect("punched");
+        }
+        // No later command sets the length of this one.
+        nodes[0].write("zeros", &[0; 100_001]);
+        let [primary, standby] = &mut nodes;
+        primary.compared_round(standby).expect("the same");
+        assert!(primary.has_finished_comparison());
+
+        standby.promote();
+        assert_eq!(standby.open("disk").metadata().expect("read").blocks() * 512, 2 << 20, "{version:?}");
+        assert!(standby.has("zeros", Some(&[0; 100_001])));
+    }
+}
+
+#[test]
+fn comparison_finds_a_changed_replica_and_a_full_copy_mends_it() {
+    let mut nodes = [Node::with_volumes(), Node::new()];
+    nodes[0].write("orders", b"right");
+    let round = first_round(&mut nodes).result.expect("sent").expect("a round");
+    let [primary, standby] = &mut nodes;
+    let changed = in_namespace(standby.root.path(), |namespace| {
+        let top = namespace.mount(&standby.replicas.replica(NAMES[0]))?;
+        let snapshot = top.snapshot_path(round);
+        btrfs(&["property", "set", "-f", "-ts"], &[&snapshot, Path::new("ro"), Path::new("false")])?;
+        let file = File::options().write(true).open(snapshot.join("orders"))?;
+        let time = file.metadata()?.modified()?;
+        file.write_all_at(b"wrong", 0).and_then(|()| file.set_modified(time))
+    });
+    changed.expect("changed");
+
+    let error = primary.compared_round(standby).expect_err("a difference");
+    assert_eq!(Difference::from_error(&error).map(|difference| difference.index), Some(0), "{error}");
+    let mended = primary.round(standby, usize::MAX);
+    assert!(mended.result.is_ok() && mended.unsent[0] == Unsent::Everything, "{:?}", mended.result);
+    primary.compared_round(standby).expect("the same");
+    assert!(primary.has_finished_comparison());
+    standby.promote();
+    assert!(standby.has("orders", Some(b"right")));
+}
+
+#[test]
+fn replica_at_the_floor_takes_a_round_that_fits_into_its_image_and_does_not_grow() {
+    let mut nodes = [Node::with_volumes(), Node::new()];
+    first_round(&mut nodes);
+    let [primary, standby] = &mut nodes;
+    Space::record_eviction_level(standby.root.path(), u64::MAX).expect("recorded");
+    let before = standby.replica_mebibytes();
+    let table = primary.open("table");
+    append_noise(&table, 40);
+    primary.round(standby, usize::MAX).result.expect("it fits");
+
+    primary.widen();
+    append_noise(&table, 260);
+    let error = primary.round(standby, usize::MAX).result.expect_err("no room");
+    assert!(error.to_string().contains("the node's disk lacks"), "{error}");
+    assert!(standby.replica_mebibytes() <= before + 16, "{} after {before}", standby.replica_mebibytes());
+    assert_eq!(standby.replicas.session(NAMES[0], |session| session.refusals), 0);
+}
+
+#[test]
+fn replica_returns_the_blocks_of_an_abandoned_and_of_a_replaced_copy() {
+    let mut nodes = [Node::with_volumes(), Node::new()];
+    let table = nodes[0].open("table");
+    nodes[0].widen();
+    append_noise(&table, 400);
+    first_round(&mut nodes);
+    let [primary, standby] = &mut nodes;
+    drop_snapshots(&primary.sources[0].volume).expect("dropped");
+    primary.is_forced = true;
+    assert!(primary.round(standby, 390 * MEBIBYTE).result.is_err());
+    // Two copies take all 1,024 MiB that the image can have.
+    assert!(standby.replica_mebibytes() < 960, "{}", standby.replica_mebibytes());
+    primary.round(standby, usize::MAX).result.expect("sent");
+    assert!(standby.replica_mebibytes() < 960, "{}", standby.replica_mebibytes());
+}
+
+#[test]
+fn compaction_frees_the_extent_of_a_preallocated_and_truncated_file() {
+    let node = Node::new();
+    // The extents of a smaller file system are shorter.
+    let size = Size::converted(4 << 30);
+    node.sources[0].volume.create_empty(size).expect("created");
+    for length in [300_000, 2 * MEBIBYTE, 40 * MEBIBYTE] {
+        let contents = noise(0, length);
+        let file = node.open(&length.to_string());
+        fallocate(&file, FallocateFlags::empty(), 0, 200 << 20).expect("preallocated");
+        file.write_all_at(&contents, 0).and_then(|()| file.sync_all()).expect("written");
+        file.set_len(length as u64).and_then(|()| Ok(nix::unistd::syncfs(&file)?)).expect("truncated");
+        let used_mebibytes = || used_and_available(&file).expect("measured").0 >> 20;
+        assert!(used_mebibytes() > 128, "{}", used_mebibytes());
+
+        Upkeep::new(node.sources[0].volume.clone()).run(&|| Some(size)).expect("compacted");
+        assert!(used_mebibytes() < 64, "{length}: {}", used_mebibytes());
+        assert_eq!(flags::letters(flags::read(&file).expect("read")), "");
+        let read = |files: &Path| fs::read(files.join(length.to_string()));
+        assert!(node.sources[0].volume.with_files(read).expect("read") == contents);
+    }
 }

@@ -1,8 +1,10 @@
 //! The primary's side of a round.
 
 use super::RoundId;
+use super::comparison::{self, Comparison};
 use super::frames::{CHUNK_BYTES, Frame, Link, Synced, unexpected};
 use super::lineage::Outdated;
+use super::stream_version::StreamVersion;
 use super::subvolumes::{Listing, Namespace, Top, in_namespace};
 use crate::capture::while_paused;
 use crate::room::{self, Stamp, file_system_id};
@@ -26,6 +28,8 @@ pub struct Source {
     pub size: Size,
     /// That of the image and its inode, when the standby was last known to have all of it.
     synced: Option<(Stamp, Option<u64>)>,
+    pub(super) stream_version: StreamVersion,
+    pub(super) comparison: Comparison,
 }
 
 /// What the standby may lack.
@@ -52,7 +56,7 @@ pub struct Request<'a> {
 
 impl Source {
     pub fn new(volume: Volume, size: Size) -> Self {
-        Self { volume, size, synced: None }
+        Self { volume, size, synced: None, stream_version: StreamVersion::default(), comparison: Comparison::new() }
     }
 
     fn stamp(&self) -> Option<(Stamp, Option<u64>)> {
@@ -77,6 +81,7 @@ pub fn send<S: Read + Write>(
         report(vec![Unsent::Nothing; sources.len()]);
         return Ok(None);
     }
+    let mut comparisons: Vec<_> = sources.iter().map(|source| source.comparison.clone()).collect();
     let result = in_namespace(first.volume.root(), |namespace| {
         let open: Vec<Open<'_>> =
             sources.iter().map(|source| Open::new(namespace, source)).collect::<Result<_, _>>()?;
@@ -89,8 +94,16 @@ pub fn send<S: Read + Write>(
         open.iter().try_for_each(Open::check)?;
         let mut link = Link::new(connect()?);
         let result = exchange(namespace, &open, request, &mut link);
+        let tops = open.iter().map(|volume| &volume.top);
+        let result = result.and_then(|round| comparison::request(&mut comparisons, tops, &mut link).map(|()| round));
         link.finish(result).map(Some)
     });
+    for (source, comparison) in sources.iter_mut().zip(comparisons) {
+        source.comparison = comparison;
+        if let Err(error) = &result {
+            source.stream_version.record_failure(error);
+        }
+    }
     for ((source, before), watch) in sources.iter_mut().zip(stamps).zip(watches) {
         // Mounting an image can write to it. Without pods, nothing else has.
         let after =
@@ -270,6 +283,7 @@ fn stream(
     let snapshot = volume.top.snapshot_path(round);
     let mut arguments: Vec<&Path> = vec!["--quiet".as_ref(), "send".as_ref()];
     if let Some(parent) = &parent {
+        arguments.extend(volume.source.stream_version.options().iter().map(Path::new));
         arguments.extend(["-p".as_ref(), parent.as_path()]);
     }
     arguments.push(&snapshot);

@@ -138,6 +138,23 @@ impl Attributes {
         Ok(Self { extended: extended_at(path)?, ..Self::from_metadata(metadata) })
     }
 
+    /// Hashes what `btrfs receive` reproduces. Its new files inherit ACLs and compression from the top directory, and it
+    /// does not restore the time of every directory.
+    pub fn hash(&self, hasher: &mut blake3::Hasher, has_time: bool) {
+        for number in [self.mode, self.owner, self.group] {
+            hasher.update(&number.to_le_bytes());
+        }
+        if has_time {
+            hasher.update(&self.modified.0.to_le_bytes()).update(&self.modified.1.to_le_bytes());
+        }
+        let is_inherited = |name: &ByteBuf| name.starts_with(b"system.") || name.as_slice() == BTRFS_COMPRESSION;
+        let mut extended: Vec<_> = self.extended.iter().filter(|(name, _)| !is_inherited(name)).collect();
+        extended.sort();
+        for (name, value) in extended {
+            hasher.update(blake3::hash(name).as_bytes()).update(blake3::hash(value).as_bytes());
+        }
+    }
+
     /// Gives them to `path`, which no other process may change.
     pub fn apply(&self, path: &Path) -> io::Result<()> {
         // First, because it clears the setuid bit and capabilities.

@@ -6,6 +6,7 @@
 
 mod attributes;
 mod chunks;
+mod fingerprint;
 pub mod flags;
 mod index;
 mod inspection;
@@ -19,6 +20,7 @@ mod tests;
 pub mod walk;
 
 pub use attributes::extended_bytes_at;
+pub use fingerprint::{Mark, Position, Step, fingerprint};
 pub use inspection::Inspection;
 pub use outline::Outline;
 pub use receive::receive;
