@@ -390,3 +390,106 @@ async fn confined_namespace_keeps_its_level_and_its_accounts_stay_inside() {
     cluster.post(&roles, role_with_all_verbs("late", "secrets")).await.fails(403);
     cluster.post(&roles, role_with_all_verbs("late", "events")).await.ok(201);
 }
+
+/// Confines `default`, and lets jane write everything that has a host or leads to one.
+async fn cluster_with_tenant() -> Cluster {
+    let cluster = Cluster::new().await;
+    let resources = ["services", "ingresses", "httproutes"];
+    let rules = json!([{"apiGroups": ["*"], "resources": resources, "verbs": ["*"]}]);
+    cluster.post(&format!("{RBAC}/clusterroles"), json!({"metadata": {"name": "sites"}, "rules": rules})).await.ok(201);
+    let binding = cluster_role_binding("sites", json!({"kind": "User", "name": "jane"}));
+    cluster.post(&format!("{RBAC}/clusterrolebindings"), binding).await.ok(201);
+    cluster.post("/api/v1/namespaces", json!({"metadata": {"name": "shop"}})).await.ok(201);
+    confine_default(&cluster).await;
+    cluster
+}
+
+async fn write_as_jane(cluster: &Cluster, method: Method, path: &str, body: Value) -> crate::common::Reply {
+    let content_type = if method == Method::Patch { "application/merge-patch+json" } else { "" };
+    cluster.ask(method, path).user("jane", &[]).content_type(content_type).body(&body).send().await
+}
+
+const TENANT_INGRESSES: &str = "/apis/networking.k8s.io/v1/namespaces/default/ingresses";
+
+/// An Ingress with the name of its backend.
+fn site(name: &str, host: &str) -> Value {
+    let path =
+        json!({"path": "/", "pathType": "Prefix", "backend": {"service": {"name": name, "port": {"number": 80}}}});
+    json!({"metadata": {"name": name}, "spec": {"rules": [{"host": host, "http": {"paths": [path]}}]}})
+}
+
+#[tokio::test]
+async fn confined_namespace_adds_no_rule_to_the_host_of_another() {
+    let cluster = cluster_with_tenant().await;
+    cluster.post(&TENANT_INGRESSES.replace("default", "shop"), site("web", "shop.test")).await.ok(201);
+    let refused = write_as_jane(&cluster, Method::Post, TENANT_INGRESSES, site("web", "shop.test")).await;
+    assert!(refused.fails(403).contains("another namespace had shop.test first"));
+    write_as_jane(&cluster, Method::Post, TENANT_INGRESSES, site("web", "dev.test")).await.ok(201);
+    let own = format!("{TENANT_INGRESSES}/web");
+    write_as_jane(&cluster, Method::Patch, &own, site("web", "shop.test")).await.fails(403);
+
+    // She can label or move what an administrator has added, but not extend it.
+    cluster.post(TENANT_INGRESSES, site("shared", "shop.test")).await.ok(201);
+    let shared = format!("{TENANT_INGRESSES}/shared");
+    for (patch, code) in [
+        (json!({"metadata": {"labels": {"team": "dev"}}}), 200),
+        (json!({"metadata": {"annotations": {"nginx.ingress.kubernetes.io/use-regex": "true"}}}), 403),
+        (json!({"spec": site("other", "shop.test")["spec"]}), 403),
+        (site("shared", "dev.test"), 200),
+    ] {
+        assert_eq!(write_as_jane(&cluster, Method::Patch, &shared, patch.clone()).await.code, code, "{patch}");
+    }
+
+    let group = "gateway.networking.k8s.io";
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let definition = json!({"metadata": {"name": format!("httproutes.{group}"),
+            "annotations": {"api-approved.kubernetes.io": "unapproved"}},
+        "spec": {"group": group, "scope": "Namespaced", "names": {"plural": "httproutes", "kind": "HTTPRoute"},
+            "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}]}});
+    cluster.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition).await.ok(201);
+    let routes = format!("/apis/{group}/v1/namespaces/default/httproutes");
+    for (host, code) in [("shop.test", 403), ("dev.test", 201)] {
+        let route = json!({"apiVersion": format!("{group}/v1"), "kind": "HTTPRoute", "metadata": {"name": "web"},
+            "spec": {"hostnames": [host]}});
+        let reply = write_as_jane(&cluster, Method::Post, &routes, route).await;
+        assert_eq!(reply.code, code, "{}", reply.body);
+    }
+}
+
+#[tokio::test]
+async fn namespace_with_rules_for_the_host_of_another_cannot_be_confined() {
+    let cluster = Cluster::new().await;
+    cluster.post("/api/v1/namespaces", json!({"metadata": {"name": "shop"}})).await.ok(201);
+    cluster.post(&TENANT_INGRESSES.replace("default", "shop"), site("web", "shop.test")).await.ok(201);
+    cluster.post(TENANT_INGRESSES, site("web", "shop.test")).await.ok(201);
+    let labels = json!({"kubus.io/confined": "true", "pod-security.kubernetes.io/enforce": "baseline"});
+    let refused = cluster.merge("/api/v1/namespaces/default", json!({"metadata": {"labels": labels}})).await;
+    assert!(refused.fails(403).contains("until its Ingress web is changed"));
+    cluster.merge(&format!("{TENANT_INGRESSES}/web"), site("web", "dev.test")).await.ok(200);
+    confine_default(&cluster).await;
+}
+
+#[tokio::test]
+async fn confined_namespace_publishes_no_external_name() {
+    const SERVICES: &str = "/api/v1/namespaces/default/services";
+    let cluster = cluster_with_tenant().await;
+    let service = |name: &str, target: &str| {
+        let spec = json!({"type": "ExternalName", "externalName": target});
+        json!({"metadata": {"name": name}, "spec": spec})
+    };
+    for (path, body, code) in [
+        (SERVICES, service("db", "db.shop.svc.cluster.local."), 403),
+        (SERVICES, service("db", "db.shop"), 403),
+        (SERVICES, service("db", "db.example.test"), 201),
+        (TENANT_INGRESSES, site("db", "dev.test"), 403),
+        (TENANT_INGRESSES, site("later", "dev.test"), 201),
+        (SERVICES, service("later", "192.0.2.1"), 403),
+        (SERVICES, service("later", "web.default.svc"), 201),
+    ] {
+        let reply = write_as_jane(&cluster, Method::Post, path, body.clone()).await;
+        assert_eq!(reply.code, code, "{body}: {}", reply.body);
+    }
+    let later = format!("{SERVICES}/later");
+    write_as_jane(&cluster, Method::Patch, &later, service("later", "db.example.test")).await.fails(403);
+    cluster.merge(&later, service("later", "db.shop")).await.ok(200);
+}

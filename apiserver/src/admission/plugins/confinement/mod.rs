@@ -1,8 +1,11 @@
 //! Confinement: keeps true what `kubus create kubeconfig` checked, and closes the ways to the hosts that are not pods.
 //! It applies to the namespaces with the label `kubus.io/confined=true`.
 
+mod hosts;
+mod sites;
+
 use crate::admission::Request;
-use crate::admission::plugin::{CREATE_OR_UPDATE, Hook, Output, Plugin, Resource, Step, UPDATE};
+use crate::admission::plugin::{ANY_RESOURCE, CREATE_OR_UPDATE, Hook, Output, Plugin, Resource, Step, UPDATE};
 use crate::authorize::Attributes;
 use crate::authorize::components::Role;
 use crate::objects::{decode_stored, list, name_of, namespace_of};
@@ -10,7 +13,7 @@ use crate::webhook::cache::Stop;
 use k8s_openapi::api::rbac::v1::{PolicyRule, Subject};
 use kubus_proto::json::{items, text};
 use kubus_proto::kinds::{
-    cluster_role, cluster_role_binding, namespace, persistent_volume, role, role_binding, service,
+    cluster_role, cluster_role_binding, ingress, namespace, persistent_volume, role, role_binding, service,
 };
 use kubus_proto::{CONFINED_LABEL, ENFORCE_LABEL, typed};
 use kubus_storage::SelectableRef;
@@ -29,7 +32,12 @@ pub static CONFINEMENT: Plugin = Plugin::new(
     "Confinement",
     &[
         Hook::on(CREATE_OR_UPDATE, &[(&namespace::ROW, "")], Step::Validate(keep_level)),
+        Hook::on(UPDATE, &[(&namespace::ROW, "")], Step::Validate(sites::refuse_shared_host)),
         Hook::on(CREATE_OR_UPDATE, &[(&service::ROW, "")], Step::Validate(refuse_external_ips)),
+        Hook::on(CREATE_OR_UPDATE, &[(&service::ROW, "")], Step::Validate(sites::refuse_external_name)),
+        Hook::on(CREATE_OR_UPDATE, &[(&ingress::ROW, "")], Step::Validate(sites::refuse_external_backend)),
+        // Gateway API's kinds are custom resources, which have no static row.
+        Hook::on(CREATE_OR_UPDATE, ANY_RESOURCE, Step::Validate(sites::refuse_foreign_host)),
         Hook::on(UPDATE, &[(&persistent_volume::ROW, "")], Step::Validate(refuse_host_volume)),
         Hook::on(CREATE_OR_UPDATE, BINDINGS, Step::Validate(check_binding)),
         Hook::on(CREATE_OR_UPDATE, ROLES, Step::Validate(check_role)),
@@ -42,6 +50,12 @@ fn has_label(namespace: &Arc<Object>) -> bool {
 
 fn is_confined(name: &str, state: &State) -> bool {
     state.get(&Key::new(namespace::ROW.resource_key(), "", name)).is_some_and(has_label)
+}
+
+/// Whether the namespace `name` is confined, and the caller could not change that.
+fn binds_caller(request: &Request<'_>, name: &str) -> bool {
+    let lift = Attributes { verb: "patch", resource: "namespaces", namespace: name, name, ..Attributes::default() };
+    is_confined(name, request.state) && !request.may(&lift)
 }
 
 fn confined_namespaces(state: &State) -> Vec<String> {
@@ -78,8 +92,7 @@ fn refuse_external_ips(request: &Request<'_>, service: &Value, _: &mut Output) -
     let name = namespace_of(service);
     let kept: BTreeSet<&str> = items(&request.old["spec"]["externalIPs"]).map(text).collect();
     let has_new = items(&service["spec"]["externalIPs"]).any(|address| !kept.contains(text(address)));
-    let lift = Attributes { verb: "patch", resource: "namespaces", namespace: name, name, ..Attributes::default() };
-    if !has_new || !is_confined(name, request.state) || request.may(&lift) {
+    if !has_new || !binds_caller(request, name) {
         return Ok(());
     }
     Err(refusal(request, service, name, "spec.externalIPs would take the traffic of those addresses"))
