@@ -2,7 +2,7 @@
 
 mod claims;
 mod data;
-mod secrets;
+mod grants;
 mod sets;
 
 use crate::common::{CONFIG_MAPS, Cluster, DEPLOYMENTS, PODS, Reply, deployment};
@@ -410,11 +410,11 @@ async fn history_obeys_rbac_and_masks_secrets() {
     cluster.merge(&format!("{secrets}/s"), json!({"data": {"k": "bmV3"}})).await.ok(200);
     let masked = json!([{"path": "data.k", "before": "*** (before)", "after": "*** (after)"}]);
     assert_eq!(cluster.history(secret).await["items"][0]["diff"], masked);
-    cluster.config_map("c", json!({})).await;
-    cluster.set("new").await;
     cluster.grant("default", "reader", "configmaps", &["get", "list"]).await;
     cluster.grant("default", "editor", "configmaps", &["get", "update"]).await;
     cluster.grant("default", "blind", "configmaps", &["update", "create"]).await;
+    cluster.config_map("c", json!({})).await;
+    cluster.set("new").await;
 
     let at = format!("{secret}&at={}", version(&first));
     for (user, route, query) in [

@@ -46,6 +46,7 @@ fn crash_loop_reaches_alertmanager_and_only_its_own_tenant() {
     images::ensure();
     let cluster = Cluster::up(&[]);
     cluster.run("create namespace shop");
+    cluster.run("create rolebinding jane -n shop --clusterrole=admin --user=jane");
     let started = Instant::now();
     cluster.run("create deployment web -n shop --image=busybox:1.36 -- sh -c 'echo hunter$((1+1)) >/dev/termination-log; echo hunter$((1+2)); exit 1'");
     cluster.run(&format!("notify set alerts --type alertmanager --url http://{ALERTMANAGER}"));
@@ -54,7 +55,6 @@ fn crash_loop_reaches_alertmanager_and_only_its_own_tenant() {
     let alertmanager = Alertmanager::start(&cluster);
     cluster.run("notify test alerts");
     assert_eq!(alertmanager.alerts("Receiver").len(), 1);
-    cluster.run("create rolebinding jane -n shop --clusterrole=admin --user=jane");
     cluster.run("create rolebinding joe --clusterrole=admin --user=joe");
 
     let alert = cluster.wait("the alert", SOON, || alertmanager.alerts("Deployment").pop());

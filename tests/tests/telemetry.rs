@@ -57,6 +57,9 @@ fn run_and_delete_a_pod() -> Cluster {
     let followed = cluster.run("kubus logs -n shop --search line --tail 0 -f --limit-bytes 100");
     assert!(followed.starts_with("[pod/counter/app] line ") && !followed.contains("line 3\n"), "{followed}");
 
+    cluster.run("kubus create rolebinding late -n shop --clusterrole=view --user=late");
+    assert_eq!(cluster.run(&format!("{context} --as late")), found);
+
     let counted = cluster.run("kubus logs -n shop --search '^line [0-4]$' --exclude 1 --exclude 2 --count");
     assert_eq!(counted, "POD       LINES\ncounter   3\n");
 
@@ -71,6 +74,8 @@ fn run_and_delete_a_pod() -> Cluster {
     let log = cluster.run("kubus logs counter -n shop --as reader");
     let expected: String = (0..log.lines().count() - 1).map(|number| format!("line {number}\n")).collect();
     assert_eq!(log, expected + "bye\n");
+    cluster.run("kubus create rolebinding newcomer -n shop --clusterrole=view --user=newcomer");
+    assert_eq!(cluster.run("kubus logs -n shop --search line --as newcomer"), "");
     assert!(cluster.run("kubus top workload -n shop --suggest").contains("Pod/counter"));
     assert!(cluster.run("kubus top node --since 5m").contains("kubus"));
     for line in [

@@ -33,7 +33,7 @@ impl Api {
         if path.method != Method::Get {
             return Err(ApiError::not_allowed());
         }
-        let (namespace, since) = parameters(&path.query)?;
+        let (namespace, mut since) = parameters(&path.query)?;
         let pods = resource_path(&pod::ROW, &namespace, "", "");
         let events = resource_path(&event::ROW, &namespace, "", "");
         let _seat = self.admit_as(path, Verb::List, &pods, trail).await?;
@@ -46,6 +46,11 @@ impl Api {
             authorize::authorize(&path.caller, &attributes(Verb::Get, &logs), context).is_ok()
         });
         let start_ms = self.namespace_start(path, Verb::List, &pods)?.map_or(i64::MIN, |start| start.at_ms);
+        if since < Timestamp::MAX
+            && let Some(start) = self.access_start(path, Verb::List, &pods).await?
+        {
+            since = since.max(Timestamp::from_millisecond(start.at_ms).unwrap_or(Timestamp::MAX));
+        }
         let checker = self.checker.clone();
         let unknown = checker.unknown(&state).await;
         let respond = move || {

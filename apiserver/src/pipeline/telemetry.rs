@@ -17,10 +17,10 @@ use kubus_proto::request::Method;
 use kubus_proto::{ApiError, ApiResponse, INGRESS_ROLE, KindRow, Reason, Verb, clock};
 use kubus_storage::state::Key;
 use kubus_telemetry::{
-    DENIALS_PATH, EXITS_PATH, ExitQuery, Grouping, LOGS_PATH, LogQuery, MergedRoutes, MergedUsage, MissingNode,
-    NamespaceStart, NodeError, NodeLogs, NodeQuery, Nodes, Observation, PodContainers, PodTraffic, ROUTES_PATH,
-    RouteHistory, RouteQuery, RouteSeries, SOCKETS_PATH, SPACE_PATH, Scope, SocketQuery, Space, SpaceList, SpaceQuery,
-    THROTTLING_PATH, ThrottlingQuery, USAGE_PATH, UsageQuery, namespace_in_url, pod_in_url, query_node,
+    AccessStart, DENIALS_PATH, EXITS_PATH, ExitQuery, Grouping, LOGS_PATH, LogQuery, MergedRoutes, MergedUsage,
+    MissingNode, NamespaceStart, NodeError, NodeLogs, NodeQuery, Nodes, Observation, PodContainers, PodTraffic,
+    ROUTES_PATH, RouteHistory, RouteQuery, RouteSeries, SOCKETS_PATH, SPACE_PATH, Scope, SocketQuery, Space, SpaceList,
+    SpaceQuery, THROTTLING_PATH, ThrottlingQuery, USAGE_PATH, UsageQuery, namespace_in_url, pod_in_url, query_node,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -199,6 +199,8 @@ impl Api {
         let checked = query.clone();
         run_blocking("the pattern cannot be compiled", move || checked.filter().map(drop)).await?.map_err(bad)?;
         query.scope.namespace_start = self.namespace_start(path, Verb::Get, &resource)?;
+        let start = self.access_start(path, Verb::Get, &resource).await?;
+        query.access_start = start.map(|start| AccessStart::new(start.revision, start.at_ms));
         let mut merged = NodeLogs::default();
         let merge = |part: NodeLogs| {
             part.check_version(&query)?;

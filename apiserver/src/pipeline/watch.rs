@@ -25,15 +25,18 @@ impl Api {
         let filter = Filter::of(call, &options);
         let scope = row.scope_field().and_then(|field| options.fields.required(field)).map(str::to_owned);
         if let Freshness::NotOlderThan(after @ 1..) | Freshness::Exact(after @ 1..) = options.freshness {
-            if self.precedes_grant(call, after).await? {
-                return Err(too_old(after, &state));
-            }
             let work = move || {
                 let changes = state.changes(&row.resource_key(), scope.as_deref(), after, CATCH_UP_BYTES);
                 changes.map_err(|_| too_old(after, &state)).map(|changes| (changes, state))
             };
             let (mut changes, state) = run_blocking("a watch failed", work).await??;
             changes.changes.retain(|change| filter.matches(&change.namespace, &change.name));
+            // A watch may start at an object's own resourceVersion, however old, if that shows nothing of the past.
+            if let Some(first) = changes.changes.first()
+                && self.precedes_grant(call, first.revision - 1).await?
+            {
+                return Err(too_old(after, &state));
+            }
             let mut changes = self.convert_changes(call, changes).await?;
             self.rewrite_departures(call, &state, &mut changes).await?;
             return response::value(200, &changes);

@@ -118,6 +118,12 @@ async fn set_deletes_a_claim_only_with_the_flag() {
 #[tokio::test]
 async fn claims_that_go_with_an_owner_or_a_namespace_are_named() {
     let cluster = Cluster::new().await;
+    let rules = json!([{"apiGroups": [""], "resources": ["namespaces", "configmaps"], "verbs": ["get", "delete"]}]);
+    let rbac = "/apis/rbac.authorization.k8s.io/v1";
+    cluster.post(&format!("{rbac}/clusterroles"), json!({"metadata": {"name": "maps"}, "rules": rules})).await.ok(201);
+    let binding = json!({"metadata": {"name": "maps"}, "subjects": [{"kind": "User", "name": "jane"}],
+        "roleRef": {"kind": "ClusterRole", "name": "maps"}});
+    cluster.post(&format!("{rbac}/clusterrolebindings"), binding).await.ok(201);
     let staying = cluster.config_map("staying", json!({})).await;
     let since = cluster.since_now().await;
     let top = cluster.config_map("top", json!({})).await;
@@ -127,12 +133,6 @@ async fn claims_that_go_with_an_owner_or_a_namespace_are_named() {
     cluster.by_controller(Method::Post, CLAIMS, owned(claim("shared"), &[&top, &staying])).await;
     let expected = r#"persistentvolumeclaims "lost" in default (deleted with configmaps "top")"#;
     assert_eq!(cluster.losses(&since).await, json!([expected]));
-    let rules = json!([{"apiGroups": [""], "resources": ["namespaces", "configmaps"], "verbs": ["get", "delete"]}]);
-    let rbac = "/apis/rbac.authorization.k8s.io/v1";
-    cluster.post(&format!("{rbac}/clusterroles"), json!({"metadata": {"name": "maps"}, "rules": rules})).await.ok(201);
-    let binding = json!({"metadata": {"name": "maps"}, "subjects": [{"kind": "User", "name": "jane"}],
-        "roleRef": {"kind": "ClusterRole", "name": "maps"}});
-    cluster.post(&format!("{rbac}/clusterrolebindings"), binding).await.ok(201);
     let request = cluster.ask(Method::Post, &format!("/kubus/v1/undo/set?{since}"));
     let message = request.user("jane", &[]).send().await.fails(409);
     assert!(message.contains("cannot get (1)") && !message.contains("\"lost\""), "{message}");

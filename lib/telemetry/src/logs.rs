@@ -85,6 +85,8 @@ pub struct LogQuery {
     pub after: Option<Position>,
     /// Also from `continue`: the nodes that resume earlier, because they missed a page of `follow`.
     pub behind: Vec<(String, Position)>,
+    /// Set by the API server, unless the caller is an administrator or a component.
+    pub access_start: Option<crate::AccessStart>,
     /// The API server's [`LOGS_VERSION`].
     pub version: u32,
 }
@@ -126,6 +128,7 @@ impl LogQuery {
             counts_pods: parameters.choice("count", &[("none", false), ("pod", true)])?,
             after,
             behind: behind.ok_or_else(invalid_token)?,
+            access_start: None,
             version: LOGS_VERSION,
         };
         parameters.finish()?;

@@ -4,7 +4,7 @@ use crate::parameters::{InvalidParameter, Parameters, invalid};
 use k8s_openapi::api::core::v1::Pod;
 use kubus_proto::selector::Selector;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The fewest digits of the scheduled time in the name of a CronJob's Job.
 const SCHEDULE_DIGITS: usize = 8;
@@ -88,6 +88,28 @@ impl NamespaceStart {
     /// Whether something with this revision and date belongs to the namespace.
     pub fn includes(&self, revision: u64, at_ms: i64) -> bool {
         revision >= self.certain_revision || revision >= self.revision && at_ms >= self.at_ms
+    }
+}
+
+/// When the caller got the permission to read logs. Those of pods that were gone by then stay hidden.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessStart {
+    revision: u64,
+    at_ms: i64,
+    /// The uids of the pods that the node still has, which it fills in itself.
+    #[serde(skip)]
+    pub existing: BTreeSet<String>,
+}
+
+impl AccessStart {
+    /// At a revision of the store, and its date in Unix milliseconds.
+    pub fn new(revision: u64, at_ms: i64) -> Self {
+        Self { revision, at_ms, existing: BTreeSet::new() }
+    }
+
+    /// Whether `pod` is known to have existed since, if it wrote a line at `line_ns`.
+    pub(crate) fn includes(&self, pod: &PodInfo, line_ns: i64) -> bool {
+        self.existing.contains(&pod.uid) || pod.revision > self.revision || line_ns / 1_000_000 > self.at_ms
     }
 }
 

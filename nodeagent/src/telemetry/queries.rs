@@ -45,7 +45,10 @@ impl Queries {
                 let logs = self.logs.as_ref().ok_or_else(|| NodeError::failed(STORES_NO_LOGS))?;
                 let store = logs.get().await.map_err(NodeError::failed)?;
                 let now_ns = nanoseconds(Timestamp::now());
-                let search = |query: LogQuery| {
+                let search = |mut query: LogQuery| {
+                    if let Some(start) = &mut query.access_start {
+                        start.existing.extend(pods.uids());
+                    }
                     self.searches.clone().run(query.scope.namespace.clone(), deadline, move |yield_turn| {
                         store.search_in_turns(&node, &query, now_ns, deadline, yield_turn)
                     })

@@ -1,7 +1,8 @@
-//! Finds since when a user may read Secrets. The values that were gone by then stay hidden from that user.
+//! Finds since when a user may read some objects. The versions that were gone by then stay hidden from that user.
 //!
 //! The answer comes from the history of the roles and bindings. Where that has a gap, the grant starts after the gap.
 
+use super::author::class_of;
 use super::{UNREADABLE, unreadable};
 use crate::authenticate::Caller;
 use crate::authorize::rbac::index::{Binding, Holder, Role};
@@ -9,12 +10,15 @@ use crate::authorize::rbac::rule;
 use crate::authorize::{self, Access, Attributes};
 use crate::pipeline::Api;
 use crate::pipeline::blocking::run_blocking;
-use crate::pipeline::call::Call;
+use crate::pipeline::call::{Call, PathCall};
+use crate::pipeline::telemetry::attributes;
 use kubus_api::KUBECONFIG_GROUP_PREFIX;
 use kubus_proto::kinds::{cluster_role, cluster_role_binding, role, role_binding, secret};
+use kubus_proto::path::ResourcePath;
 use kubus_proto::user::UserInfo;
-use kubus_proto::{ApiError, Reason, typed};
-use kubus_storage::history::{Filter, Reader};
+use kubus_proto::{ApiError, Reason, Verb, clock, typed};
+use kubus_storage::Timeline;
+use kubus_storage::history::{Class, Filter, Horizon, Reader};
 use kubus_storage::state::{Key, State};
 
 /// A binding that allows a request.
@@ -32,7 +36,7 @@ pub(super) fn start(
     attributes: &Attributes<'_>,
     reader: &Reader,
 ) -> Result<u64, ApiError> {
-    if !is_limited(caller, access, attributes, reader.state()) {
+    if !is_limited(caller, access, reader.state()) {
         return Ok(0);
     }
     let grants = grants(&caller.user, attributes, reader)?;
@@ -45,14 +49,20 @@ pub(super) fn start(
     if group_start >= start {
         return Ok(start);
     }
-    // A member of a group has had access since changing these Secrets, at the latest.
-    let filter = Filter::from(&Key::new(secret::ROW.resource_key(), attributes.namespace, attributes.name));
-    for found in reader.scan(&filter, u64::MAX, i64::MIN) {
+    // A member of a group has had access since changing something in this namespace, at the latest. Many who work there may
+    // not read its Secrets, so for those only a change to the Secrets counts.
+    let filter = if attributes.group == secret::ROW.group && attributes.resource == secret::ROW.plural {
+        Filter::from(&Key::new(secret::ROW.resource_key(), attributes.namespace, attributes.name))
+    } else {
+        Filter { namespace: attributes.namespace.to_owned(), ..Filter::default() }
+    };
+    for found in reader.scan(&filter, u64::MAX, i64::MIN).only(class_of(caller)) {
         let (_, record) = found.map_err(unreadable)?;
         if record.revision <= group_start {
             break;
         }
-        if *record.user == *caller.user.name {
+        // A change in one namespace says nothing about the access to all of them.
+        if *record.user == *caller.user.name && *record.name.namespace == *attributes.namespace {
             start = start.min(record.revision - 1);
         }
     }
@@ -62,17 +72,24 @@ pub(super) fn start(
 /// 403 for a request that needs a version from before [`start`].
 pub(super) fn too_early(user: &UserInfo) -> ApiError {
     let message = format!(
-        "User {:?} cannot read Secrets as they were before that user had access to them; ask an administrator",
+        "User {:?} cannot read objects as they were before that user had access to them; ask an administrator",
         user.name
     );
     ApiError::new(Reason::Forbidden, message)
 }
 
 impl Api {
-    /// Whether a list at `revision`, or a watch from there, would show Secrets from before the caller's bindings. In a quiet
+    /// Whether a list at `revision`, or a watch from there, would show objects from before the caller's bindings. In a quiet
     /// cluster, the change log reaches much further back than that of Kubernetes.
     pub(in crate::pipeline) async fn precedes_grant(&self, call: &Call, revision: u64) -> Result<bool, ApiError> {
-        if !is_limited(&call.caller, &call.access, &call.attributes(), &self.current()) {
+        let state = self.current();
+        // This spares nearly every watch and every page of a list the search through the bindings.
+        let has_changed = |resource: String| state.resource_revision(&resource) > revision;
+        let granting = [&role::ROW, &role_binding::ROW, &cluster_role::ROW, &cluster_role_binding::ROW];
+        if !has_changed(call.row().resource_key())
+            || !granting.iter().any(|row| has_changed(row.resource_key()))
+            || !is_limited(&call.caller, &call.access, &state)
+        {
             return Ok(false);
         }
         let reader = self.store.history();
@@ -80,12 +97,50 @@ impl Api {
         let grants = run_blocking(UNREADABLE, move || grants(&call.caller.user, &call.attributes(), &reader)).await??;
         Ok(grants.iter().all(|grant| revision < grant.since))
     }
+
+    /// When the caller's access to `resource` began, for data that is kept outside history. `None` if all of it is visible.
+    pub(in crate::pipeline) async fn access_start(
+        &self,
+        path: &PathCall,
+        verb: Verb,
+        resource: &ResourcePath,
+    ) -> Result<Option<Horizon>, ApiError> {
+        if !is_limited(&path.caller, &path.access, &self.current()) {
+            return Ok(None);
+        }
+        let reader = self.store.history();
+        let caller = path.caller.clone();
+        let access = path.access.clone();
+        let resource = resource.clone();
+        let find = move || {
+            let revision = start(&caller, &access, &attributes(verb, &resource), &reader)?;
+            Ok(Some(Horizon { revision, at_ms: date_ms(revision, &reader)? }))
+        };
+        run_blocking(UNREADABLE, find).await?
+    }
 }
 
-/// Whether the request is for Secrets, and by neither a component nor an administrator of the whole cluster.
-fn is_limited(caller: &Caller, access: &Access, attributes: &Attributes<'_>, state: &State) -> bool {
-    let is_for_secrets = attributes.group == secret::ROW.group && attributes.resource == secret::ROW.plural;
-    if !is_for_secrets || caller.part.is_some() || caller.node().is_some() {
+/// The date of `revision`, or of a later one if that is no longer known.
+fn date_ms(revision: u64, reader: &Reader) -> Result<i64, ApiError> {
+    let state = reader.state();
+    let all = Filter::default();
+    // A start can be the revision just before a recorded change.
+    let mut scan = reader.scan(&all, revision.saturating_add(2), i64::MIN);
+    let mut known = Vec::from(Class::ALL.map(|class| scan.horizon(class)));
+    for found in scan.by_ref().take(2) {
+        let (_, record) = found.map_err(unreadable)?;
+        known.push(Horizon { revision: record.revision, at_ms: record.at_ms });
+    }
+    if let Some(entry) = state.entry(revision.max(state.log_first())) {
+        known.push(Horizon { revision: entry.revision, at_ms: Timeline::of(state).date(entry.at_ms) });
+    }
+    let dates = known.iter().filter(|moment| moment.revision >= revision).map(|moment| moment.at_ms);
+    Ok(dates.min().unwrap_or_else(|| clock::now().as_millisecond()))
+}
+
+/// Whether the caller is neither a component nor an administrator of the whole cluster.
+fn is_limited(caller: &Caller, access: &Access, state: &State) -> bool {
+    if caller.part.is_some() || caller.node().is_some() {
         return false;
     }
     let everything = Attributes { verb: "*", group: "*", resource: "*", ..Attributes::default() };

@@ -86,12 +86,16 @@ impl Listing {
     fn page(&self, reader: &Reader) -> Result<ApiResponse, ApiError> {
         let mut scan = reader.scan(&self.filter, self.before, self.since_ms.unwrap_or(i64::MIN));
         let (mut page, mut bytes, mut permissions) = (History::default(), 0, HashMap::new());
+        let mut hidden_until_ms = i64::MIN;
         for (count, found) in scan.by_ref().enumerate() {
             let (class, record) = found.map_err(unreadable)?;
             let visible = match permissions.entry((record.resource.clone(), record.name.namespace.clone())) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(unknown) => unknown.insert(self.visible(&record, reader)?),
             };
+            if visible.precedes_grant(&record) {
+                hidden_until_ms = hidden_until_ms.max(record.at_ms);
+            }
             let is_visible = visible.includes(&record) && (self.controllers || !is_by_controller(class, &record));
             if count == SCAN_COUNT || is_visible && (page.items.len() == self.limit || bytes >= PAGE_BYTES) {
                 page.continue_token = (record.revision + 1).to_string();
@@ -102,7 +106,8 @@ impl Listing {
                 page.items.push(change(&record)?);
             }
         }
-        page.retained_since = time(scan.horizon(Class::User).at_ms);
+        // A restore takes a list without a revocation as proof that there was none since then.
+        page.retained_since = time(scan.horizon(Class::User).at_ms.max(hidden_until_ms));
         let since_ms = self.since_ms.filter(|_| self.before == u64::MAX);
         let warnings = since_ms.map(|since_ms| gaps(&scan, since_ms, self.controllers)).unwrap_or_default();
         Ok(ApiResponse { warnings, ..response::value(200, &page)? })

@@ -1,4 +1,4 @@
-//! Hides the history of a deleted namespace from the users of a later one with the same name, and that of Secrets from users
+//! Hides the history of a deleted namespace from the users of a later one with the same name, and every object's from users
 //! who got their permission later.
 
 use super::{grant, unreadable};
@@ -36,7 +36,11 @@ impl Visible {
     /// What `attributes` give `caller` access to.
     pub fn of(caller: &Caller, access: &Access, attributes: Attributes<'_>, reader: &Reader) -> Result<Self, ApiError> {
         let reach = Reach::of(caller, access, attributes, reader)?;
-        Ok(Self { reach, granted: grant::start(caller, access, &attributes, reader)? })
+        let granted = match reach {
+            Reach::Nothing => u64::MAX,
+            Reach::Since(..) | Reach::Everything => grant::start(caller, access, &attributes, reader)?,
+        };
+        Ok(Self { reach, granted })
     }
 
     /// What the permission to get the object `key` gives `caller` access to.

@@ -79,6 +79,14 @@ pub struct Scan<'a> {
 }
 
 impl Scan<'_> {
+    /// Leaves out the records of the other classes, without reading them.
+    pub fn only(mut self, class: Class) -> Self {
+        for other in Class::ALL.into_iter().filter(|other| *other != class) {
+            self.cursors[other as usize].segments.clear();
+        }
+        self
+    }
+
     /// The moment after which no change by `class` is missing from what this scan has returned.
     pub fn horizon(&self, class: Class) -> Horizon {
         self.dated(self.cursors[class as usize].dropped.horizon_for(self.filter))

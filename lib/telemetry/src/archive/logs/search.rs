@@ -12,7 +12,7 @@ use crate::{
     Dropped, LOGS_VERSION, LogEntry, LogFilter, LogLine, LogQuery, NodeError, NodeLogs, PodCount, PodInstance,
     Position, QUERY_TIME_LIMIT, Severity, TimeBudget, nanoseconds, timestamp,
 };
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -131,6 +131,11 @@ impl LogStore {
                 let summary = source.summary();
                 sources.push((source, summary));
             }
+        }
+        if let Some(start) = &query.access_start {
+            let later = sources.iter().filter(|(_, run)| start.includes(&run.info.pod, run.latest_ns));
+            let visible: HashSet<String> = later.map(|(_, run)| run.info.pod.uid.clone()).collect();
+            sources.retain(|(_, run)| visible.contains(&run.info.pod.uid));
         }
         if query.previous {
             let container = |run: &Summary| (run.info.pod.uid.clone(), run.info.container.clone());

@@ -1,7 +1,7 @@
 //! The store as a whole: search, crashes and limits.
 
 use super::*;
-use crate::{LogPage, LogQuery, MissingNode, NodeError, NodeLogs, PodInfo};
+use crate::{AccessStart, LogPage, LogQuery, MissingNode, NodeError, NodeLogs, PodInfo};
 use rand::prelude::*;
 use std::time::Instant;
 
@@ -42,6 +42,27 @@ fn texts(store: &LogStore, url: &str) -> Vec<String> {
             return all;
         }
     }
+}
+
+#[test]
+fn pod_that_was_deleted_before_the_access_began_is_neither_found_nor_counted() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let store = LogStore::open(directory.path(), LIMITS).expect("a store");
+    let created_later = PodInfo { name: "new".into(), uid: "new".into(), revision: 8, ..PodInfo::default() };
+    let new = store.source("new", SourceInfo { pod: Arc::new(created_later), container: "app".into(), attempt: 0 });
+    for (pod, last_second) in [("deleted-before", 9), ("deleted-after", 11), ("existing", 9), ("new", 9)] {
+        append(&store, pod, &[(SECOND, "first".to_owned()), (last_second * SECOND, "last".to_owned())]);
+    }
+    drop(new);
+    let mut start = AccessStart::new(7, 10_000);
+    start.existing.insert("existing".to_owned());
+    let query =
+        LogQuery { access_start: Some(start), ..LogQuery::from_url("search=first&count=pod").expect("a query") };
+    let found = store.search("n1", &query, 1_000 * SECOND, Instant::now() + Duration::from_secs(60)).expect("lines");
+    let mut pods = Vec::from_iter(found.lines.iter().map(|line| line.pod.as_str()));
+    pods.sort_unstable();
+    assert_eq!(pods, ["deleted-after", "existing", "new"]);
+    assert_eq!(found.pods.len(), 3);
 }
 
 #[test]
