@@ -139,7 +139,7 @@ impl Gateway {
         let audit_id = audit_id(request.headers());
         // The handlers read it from the headers when they forward the request.
         request.headers_mut().insert(AUDIT_ID, audit_id.clone());
-        let caller = dashboard::authenticate(self.sessions(), peer, &mut request);
+        let caller = dashboard::authenticate(self, peer, &mut request).await;
         let mut response = if dashboard::owns(request.uri().path()) {
             Box::pin(dashboard::handle(self, caller, request)).await
         } else {

@@ -4,6 +4,7 @@ use super::Purpose;
 use crate::authenticate::Caller;
 use crate::authorize::components::Role;
 use crate::objects::name_of;
+use crate::pipeline::sessions::ENDED_SESSIONS;
 use crate::pipeline::token_uses::TOKEN_USES;
 use kubus_proto::credentials::REGISTRY;
 use kubus_proto::join::CONTROL_PLANES;
@@ -14,7 +15,7 @@ use serde_json::Value;
 /// Starts the names of Kubus' own objects in `kube-system`, and of the sources of its Events.
 const PREFIX: &str = "kubus-";
 /// The ConfigMaps that API servers and host commands write with the administrator's identity.
-const ADMIN_CONFIG_MAPS: [&str; 4] = [CONTROL_PLANES, REGISTRY, TOKEN_USES, "kubus-upgrade-routes"];
+const ADMIN_CONFIG_MAPS: [&str; 5] = [CONTROL_PLANES, REGISTRY, TOKEN_USES, ENDED_SESSIONS, "kubus-upgrade-routes"];
 
 /// Whether a ConfigMap records what the cluster has issued or who belongs to it. With an earlier version, a key that was
 /// issued since could not be revoked, and a revoked one would work again.

@@ -45,6 +45,7 @@ mod reviews;
 mod running_agent;
 mod scale;
 mod selectable_fields;
+pub(crate) mod sessions;
 pub(crate) mod strategy;
 mod system_config_map;
 mod table;

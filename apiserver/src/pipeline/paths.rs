@@ -61,6 +61,9 @@ impl Api {
         if [RENEW_PATH, INGRESS_TOKEN_PATH].contains(&path.as_str()) && call.method == Method::Post {
             return self.renew(&call, path == INGRESS_TOKEN_PATH).await;
         }
+        if path == kubus_api::SESSION_PATH {
+            return self.session(&call).await;
+        }
         if path == RUNNING_AGENT_PATH && call.method == Method::Get {
             return self.running_agent(&call).await;
         }

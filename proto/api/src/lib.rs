@@ -28,6 +28,9 @@ pub const VERSION: &str = "v1alpha1";
 pub const API_VERSION: &str = "kubus.io/v1alpha1";
 /// The beginning of the group that only one kubeconfig of `kubus create kubeconfig` is in. The kubeconfig's ID follows.
 pub const KUBECONFIG_GROUP_PREFIX: &str = "kubus:kubeconfig:";
+/// A gateway ends the dashboard session with the parameters `id` and `expires` by a `DELETE`.
+/// A `GET` returns whether it has ended.
+pub const SESSION_PATH: &str = "/kubus/session";
 pub mod hold;
 pub mod host;
 pub mod host_operation;

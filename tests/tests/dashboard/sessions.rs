@@ -93,4 +93,14 @@ async fn a_session_has_its_users_permissions_and_serves_only_its_own_page() {
     ] {
         assert_eq!(user(&browser, &session(&browser, &ticket(&cluster, &flags)).await).await, name, "{flags}");
     }
+
+    let other = session(&browser, &ticket(&cluster, "")).await;
+    let forged = format!("/kubus/session?id=a&expires={}", i64::MAX);
+    assert_eq!(browser.ask("DELETE", &forged, &[HOST, OWN, token, cookie], "").await.code, 403);
+    assert_eq!(browser.ask("DELETE", SESSION, &[HOST, OWN, token, cookie], "").await.code, 200);
+    for number in [1, 2] {
+        let browser = browser.at(cluster.gateway_port(number));
+        assert_eq!(browser.ask("GET", CONFIG_MAPS, &[HOST, token, cookie], "").await.code, 401, "signed out");
+        assert_eq!(user(&browser, &other).await, "kubernetes-admin");
+    }
 }

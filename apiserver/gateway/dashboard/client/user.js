@@ -13,9 +13,16 @@ export async function signIn(body) {
 }
 
 export async function signOut() {
+  // The request takes the token at once. The browser forgets it even if no gateway responds.
+  const ending = request(SESSION_PATH, { method: "DELETE", repeatable: true });
   forget();
-  // Either half alone is useless, so a failure here does no harm.
-  await request(SESSION_PATH, { method: "DELETE", repeatable: true }).catch(() => {});
+  try {
+    await ending;
+  } catch (error) {
+    const { code, sentence } = ApiError.from(error);
+    const outcome = "This browser has signed out, but a copy of its session would work until it expires.";
+    if (code !== 401) alert(`${outcome} ${sentence}`);
+  }
   location.reload();
 }
 

@@ -1,6 +1,8 @@
 //! Decides whose credentials a request carries: a dashboard session's, or its own.
 
-use super::{Sessions, browser, owns, session};
+use super::session::SessionId;
+use super::{Sessions, browser, owns, session, sign_out};
+use crate::Gateway;
 use crate::credentials::{self, Peer};
 use crate::tls::clients::ClientCertificate;
 use http::{HeaderMap, Request};
@@ -19,11 +21,20 @@ pub(crate) fn has_session(headers: &HeaderMap) -> bool {
 
 /// Returns the credentials of a request: those sealed in its dashboard session, or else its own. Refuses what a foreign
 /// page makes a browser send, and removes the session cookie so that it reaches no pod.
-pub(crate) fn authenticate<B>(
-    sessions: Option<&Sessions>,
+pub(crate) async fn authenticate<B>(
+    gateway: &Gateway,
     peer: &Peer,
     request: &mut Request<B>,
 ) -> Result<OnBehalf, ApiError> {
+    let caller = identify(gateway.sessions(), peer, request)?;
+    if let Some(session) = request.extensions().get::<SessionId>().cloned() {
+        // Boxed, or every request would allocate and copy its state.
+        Box::pin(sign_out::refuse_ended(gateway, &session)).await?;
+    }
+    Ok(caller)
+}
+
+fn identify<B>(sessions: Option<&Sessions>, peer: &Peer, request: &mut Request<B>) -> Result<OnBehalf, ApiError> {
     let own = credentials::on_behalf(peer, request.headers());
     let Some(sessions) = sessions else { return own };
     let caller = match session::presented(request.headers()) {
@@ -32,7 +43,8 @@ pub(crate) fn authenticate<B>(
             if ProxyPath::cut(request.uri().path()).is_some() {
                 return Err(ApiError::new(Reason::Forbidden, "a dashboard session cannot use the proxy subresource"));
             }
-            let grant = sessions.resume(token, request.headers())?;
+            let (grant, id) = sessions.resume(token, request.headers())?;
+            request.extensions_mut().insert(id);
             Ok(grant.on_behalf(peer.address.ip().to_string()))
         }
         None => {

@@ -10,6 +10,7 @@ mod manifest;
 mod notifications;
 mod seal;
 mod session;
+mod sign_out;
 mod user;
 
 pub(crate) use authenticate::{authenticate, has_session};
@@ -108,6 +109,9 @@ async fn api(
         }
         (Method::DELETE, SESSION_PATH) => {
             browser::require_same_origin(&parts.headers, &parts.uri)?;
+            if let Some(session) = parts.extensions.get::<session::SessionId>() {
+                sign_out::end(gateway, session).await?;
+            }
             let mut response = json_response(&json!({}));
             response.headers_mut().insert(header::SET_COOKIE, sessions()?.expired_cookie()?);
             Ok(response)

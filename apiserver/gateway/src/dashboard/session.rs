@@ -52,6 +52,13 @@ impl Grant {
     }
 }
 
+/// Names a session, and is of no use for signing in.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct SessionId {
+    pub id: String,
+    pub expires_s: i64,
+}
+
 /// Both halves of a new session.
 pub(super) struct Opened {
     pub token: String,
@@ -119,10 +126,12 @@ impl Sessions {
     }
 
     /// Checks a [`presented`] token against the cookie in `headers`.
-    pub(super) fn resume(&self, token: &str, headers: &HeaderMap) -> Result<Grant, ApiError> {
+    pub(super) fn resume(&self, token: &str, headers: &HeaderMap) -> Result<(Grant, SessionId), ApiError> {
         let secret = cookies(headers).find_map(|cookie| cookie.strip_prefix(&self.cookie_name)?.strip_prefix('='));
-        let grant = secret.map(|secret| self.unseal(&session_context(secret), token)).transpose()?.flatten();
-        grant.ok_or_else(|| ApiError::new(Reason::Unauthorized, "the dashboard session has ended; sign in again"))
+        let secret = secret.ok_or_else(ended)?;
+        let grant = self.unseal(&session_context(secret), token)?.ok_or_else(ended)?;
+        let id = SessionId { id: hash(secret.as_bytes()), expires_s: grant.expires_s };
+        Ok((grant, id))
     }
 
     /// The `Set-Cookie` value that ends a browser's session.
@@ -187,6 +196,10 @@ fn hash(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
 }
 
+pub(super) fn ended() -> ApiError {
+    ApiError::new(Reason::Unauthorized, "the dashboard session has ended; sign in again")
+}
+
 fn internal(message: String) -> ApiError {
     ApiError::new(Reason::InternalError, message)
 }
@@ -235,7 +248,7 @@ mod tests {
         let sessions = gateway(directory.path(), || NOW_S);
         let ((token, headers), (_, other_headers)) = (sign_in(&sessions, None), sign_in(&sessions, None));
         let restarted = gateway(directory.path(), || NOW_S + SESSION_LIFETIME_S);
-        assert_eq!(restarted.resume(&token, &headers).expect("a grant").on_behalf(String::new()), jane());
+        assert_eq!(restarted.resume(&token, &headers).expect("a grant").0.on_behalf(String::new()), jane());
         assert!(sessions.resume(&token, &HeaderMap::new()).is_err());
         assert!(sessions.resume(&token, &other_headers).is_err());
         assert!(sessions.redeem(&token).is_err());

@@ -8,7 +8,7 @@ use kubus_http::Body;
 use kubus_proto::path::{decode, query_pairs};
 use kubus_proto::selector::FieldSelector;
 use kubus_proto::user::Credential;
-use kubus_proto::{ApiRequest, codec, request};
+use kubus_proto::{ApiRequest, Reason, codec, request};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,8 +79,10 @@ impl LongRequest {
 
     /// `None` if no API server gives a verdict.
     async fn is_allowed(&self) -> Option<bool> {
-        let Ok(caller) = dashboard::authenticate(self.gateway.sessions(), &self.peer, &mut self.head.clone()) else {
-            return Some(false);
+        let caller = match dashboard::authenticate(&self.gateway, &self.peer, &mut self.head.clone()).await {
+            Ok(caller) => caller,
+            Err(error) if matches!(error.reason, Reason::Unauthorized | Reason::Forbidden) => return Some(false),
+            Err(_) => return None,
         };
         let body = codec::encode(&json!({"spec": {"resourceAttributes": self.attributes}})).ok()?.into();
         let review =
