@@ -3,7 +3,7 @@
 use super::control_plane::Repository;
 use super::tree::run;
 use crate::config::spec::{ClusterSpec, NodeSpec};
-use crate::volumes::restic::{conversation, group, host as restic, program};
+use crate::volumes::restic::{conversation, group, host as restic, program, trial};
 use crate::volumes::{archive, passes};
 use crate::{Home, pipe};
 use kubus_proto::local_snapshots;
@@ -140,6 +140,26 @@ impl Host {
         })?;
         anyhow::ensure!(report["Err"].is_null(), "{report}");
         Ok(report.to_string())
+    }
+
+    /// Runs restic alone on the last incremental backup, as a restore does.
+    pub fn extract(&mut self, target: &Path) -> anyhow::Result<()> {
+        let mut restic = program::command(&self.home, PASSWORD)?;
+        restic.args(["restore", "--no-lock", "latest", "--target"]).arg(target);
+        let respond = |request| Ok(self.repository.respond(request));
+        program::run_confined(restic, Some(target), || Ok(()), respond).map(drop)
+    }
+
+    /// Returns the verdict of a test restore of the last incremental backup, on a disk with only `free_bytes` to offer.
+    pub fn test_restore(&mut self, name: &str, free_bytes: u64) -> anyhow::Result<String> {
+        let root = self.volume(SOURCE, name)?.root().to_owned();
+        let excess_bytes = kubus_volumes::Space::measure(&root)?.offered_bytes(0) - free_bytes;
+        run(Command::new("fallocate").arg(format!("--length={excess_bytes}")).arg(self.home.root().join("filler")));
+        let request = from_value(json!({"node": SOURCE, "directory": name, "password": PASSWORD,
+            "snapshot": self.repository.last_snapshot, "is_point_in_time": true}))?;
+        let verdict =
+            self.repository.serve(|input, output| trial::run(&self.spec, &self.home, &request, input, output))?;
+        Ok(verdict.to_string())
     }
 
     /// Returns the files of the last incremental backup, and the restore's warnings.

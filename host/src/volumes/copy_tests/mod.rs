@@ -147,3 +147,38 @@ fn reflinks_and_a_renamed_directory_fit_into_a_copy() -> anyhow::Result<()> {
     assert_equal(source, &host.snapshot_and_restore(SIZED)?, "C", "");
     Ok(())
 }
+
+#[test]
+fn restore_writes_through_no_link() -> anyhow::Result<()> {
+    let mut host = Host::new()?;
+    let source = &host.create(PLAIN, None)?;
+    fs::create_dir(source.join("inner"))?;
+    fs::write(source.join("inner/file"), "data")?;
+    fs::write(source.join("beside"), "data")?;
+    host.back_up(PLAIN)?;
+    // restic itself writes no snapshot with a link and a directory of one name, so the link is there beforehand.
+    let outside = tempfile::tempdir()?;
+    let target = tempfile::tempdir()?;
+    let link = target.path().join(PLAIN).join("inner");
+    fs::create_dir(target.path().join(PLAIN))?;
+    std::os::unix::fs::symlink(outside.path(), &link)?;
+    host.extract(target.path())?;
+    assert_eq!(fs::read_dir(outside.path())?.count(), 0);
+    assert!(target.path().join(PLAIN).join("beside").exists());
+    assert!(link.is_dir(), "other threads still follow links");
+    Ok(())
+}
+
+#[test]
+fn test_restore_needs_no_room_for_the_holes_that_restic_keeps() -> anyhow::Result<()> {
+    let mut host = Host::new()?;
+    let source = &host.create(PLAIN, None)?;
+    File::create(source.join("sparse"))?.write_all_at(b"end", 96 << 20)?;
+    host.back_up(PLAIN)?;
+    match host.test_restore(PLAIN, 64 << 20) {
+        Ok(verdict) => assert!(verdict.contains("Passed"), "{verdict}"),
+        Err(error) if super::restic::program::restores_holes() => return Err(error),
+        Err(error) => assert!(error.to_string().contains("times the size of the data"), "{error:#}"),
+    }
+    Ok(())
+}

@@ -1,12 +1,13 @@
 //! Runs the `restic` program on a repository that the caller serves.
 
+use super::confinement;
 use super::listener::{self, Request, Response};
 use crate::{Home, pipe};
 use anyhow::{Context, anyhow};
 use kubus_os::facts::find_tool;
 use kubus_os::subprocess::{self, Group};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
@@ -67,12 +68,28 @@ pub fn run(command: Command, repository: impl FnMut(Request) -> anyhow::Result<R
 
 /// The same for a command that is killed when the periodic `may_continue` fails.
 pub fn run_checked(
+    command: Command,
+    may_continue: impl Fn() -> std::io::Result<()> + Send,
+    repository: impl FnMut(Request) -> anyhow::Result<Response>,
+) -> anyhow::Result<Output> {
+    run_confined(command, None, may_continue, repository)
+}
+
+/// The same for a command that may restore into `target`, and then cannot leave it through the snapshot's links.
+pub fn run_confined(
     mut command: Command,
+    target: Option<&Path>,
     may_continue: impl Fn() -> std::io::Result<()> + Send,
     repository: impl FnMut(Request) -> anyhow::Result<Response>,
 ) -> anyhow::Result<Output> {
     let _waiting = pipe::waiting();
     let client = move |url: &str, check: &(dyn Fn() -> std::io::Result<()> + Sync)| {
+        // The listener gives this closure a thread of its own.
+        if let Some(target) = target
+            && confinement::is_available()
+        {
+            confinement::enter(target)?;
+        }
         command.env("RESTIC_REPOSITORY", format!("rest:{url}"));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         subprocess::wait(command, Group::Own, TIMEOUT, move || check().and_then(|()| may_continue()))

@@ -2,7 +2,7 @@
 
 use super::conversation::{ControlPlane, Message};
 use super::host::{RestoreRequest, Restored};
-use super::{program, witness};
+use super::{confinement, program, witness};
 use crate::config::spec::ClusterSpec;
 use crate::volumes::archive::volume;
 use crate::volumes::unpacked::{FILES, arrange, lost_attributes, only_entry, refused_attributes};
@@ -84,12 +84,12 @@ struct Download<'a> {
 }
 
 impl Download<'_> {
-    fn run(&mut self, mut restic: Command) -> anyhow::Result<Output> {
+    fn run(&mut self, mut restic: Command, target: Option<&Path>) -> anyhow::Result<Output> {
         // Without a lock, credentials that can only read are enough.
         restic.args(["--no-lock", "--", &self.request.snapshot]);
         let root = self.root;
         let check = || Space::measure(root)?.require_reserve();
-        program::run_checked(restic, check, |request| {
+        program::run_confined(restic, target, check, |request| {
             check()?;
             self.control_plane.send(Message::Request(request))
         })
@@ -98,7 +98,7 @@ impl Download<'_> {
     fn query(&mut self, arguments: &[&str]) -> anyhow::Result<Value> {
         let mut restic = program::command(self.home, &self.request.password)?;
         restic.arg("--json").args(arguments);
-        serde_json::from_slice(&program::succeeded(self.run(restic)?)?).context("restic has printed invalid JSON")
+        serde_json::from_slice(&program::succeeded(self.run(restic, None)?)?).context("restic has printed invalid JSON")
     }
 
     /// restic allocates a file at once, so a periodic check would come too late for the node's other volumes.
@@ -120,9 +120,14 @@ impl Download<'_> {
 
     /// Returns restic's first message about an extended attribute that it could not set.
     fn extract(&mut self, target: &Path) -> anyhow::Result<Option<String>> {
+        if !confinement::is_available() {
+            let mut restic = program::command(self.home, &self.request.password)?;
+            restic.arg("ls");
+            confinement::refuse_repeated_path(&program::succeeded(self.run(restic, None)?)?)?;
+        }
         let mut restic = program::command(self.home, &self.request.password)?;
         restic.args(["restore", "--verify", "--target"]).arg(target).args(self.restores_holes.then_some("--sparse"));
-        let ended = self.run(restic)?;
+        let ended = self.run(restic, Some(target))?;
         if ended.status.success() {
             return Ok(None);
         }

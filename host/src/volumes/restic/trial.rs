@@ -2,7 +2,7 @@
 
 use super::conversation::{ControlPlane, Message};
 use super::restore::refused_attribute;
-use super::{program, witness};
+use super::{confinement, program, witness};
 use crate::config::spec::ClusterSpec;
 use crate::volumes::archive::volume;
 use crate::volumes::unpacked::only_entry;
@@ -103,17 +103,19 @@ impl Trial<'_> {
         let cache = Staging::new(self.limits.root)?;
         let copy = Staging::new(self.limits.root)?;
         let snapshot = self.query(cache.path(), &["cat", "snapshot"])?;
-        let statistics = self.query(cache.path(), &["stats", "--mode=restore-size"])?;
-        let bytes = statistics["total_size"].as_u64().context("restic has not printed the snapshot's size")?;
-        Space::measure(self.limits.root)?
-            .require_copy(bytes.saturating_mul(SPACE_PARTS))
-            .with_context(|| format!("a test needs {SPACE_PARTS} times the size of the data"))?;
-        self.limits.spare_bytes = bytes / SPACE_PARTS;
+        let restores_holes = program::restores_holes();
+        self.limits.spare_bytes = self.require_room(cache.path(), restores_holes)?;
+        if !confinement::is_available() {
+            let mut restic = self.command(cache.path())?;
+            restic.arg("ls");
+            let listing = succeeded(self.execute(restic, None)?)?;
+            confinement::refuse_repeated_path(&listing).map_err(|error| Unrestorable(error.to_string()))?;
+        }
 
         let mut restic = self.command(cache.path())?;
         restic.args(["restore", "--verify", "--target"]).arg(copy.path());
-        restic.args(program::restores_holes().then_some("--sparse"));
-        let ended = self.execute(restic)?;
+        restic.args(restores_holes.then_some("--sparse"));
+        let ended = self.execute(restic, Some(copy.path()))?;
         // restic then skips its verification.
         if refused_attribute(&String::from_utf8_lossy(&ended.stderr), copy.path()).is_some() {
             bail!("the node's disk cannot store the extended attributes of its files");
@@ -130,6 +132,26 @@ impl Trial<'_> {
         Ok(Verdict::Passed { has_compared_outline: true })
     }
 
+    /// Returns what must stay free above the reserve during the copy.
+    fn require_room(&mut self, cache: &Path, restores_holes: bool) -> anyhow::Result<u64> {
+        let apparent_bytes = self.size(cache, "--mode=restore-size")?;
+        let free_bytes = Space::measure(self.limits.root)?.offered_bytes(0);
+        let mut bytes = apparent_bytes;
+        if restores_holes && bytes > free_bytes / SPACE_PARTS {
+            // That size includes holes. This one is the least that the files can take.
+            bytes = self.size(cache, "--mode=raw-data")?;
+        }
+        Space::measure(self.limits.root)?
+            .require_copy(bytes.saturating_mul(SPACE_PARTS))
+            .with_context(|| format!("a test needs {SPACE_PARTS} times the size of the data"))?;
+        Ok(apparent_bytes.min(free_bytes) / SPACE_PARTS)
+    }
+
+    fn size(&mut self, cache: &Path, mode: &str) -> anyhow::Result<u64> {
+        let statistics = self.query(cache, &["stats", mode])?;
+        statistics["total_size"].as_u64().context("restic has not printed the snapshot's size")
+    }
+
     fn command(&self, cache: &Path) -> anyhow::Result<Command> {
         let mut restic = program::at_low_priority(&program::command(self.home, &self.request.password)?)?;
         restic.env("RESTIC_CACHE_DIR", cache);
@@ -139,14 +161,14 @@ impl Trial<'_> {
     fn query(&mut self, cache: &Path, arguments: &[&str]) -> anyhow::Result<Value> {
         let mut restic = self.command(cache)?;
         restic.arg("--json").args(arguments);
-        serde_json::from_slice(&succeeded(self.execute(restic)?)?).context("restic has printed invalid JSON")
+        serde_json::from_slice(&succeeded(self.execute(restic, None)?)?).context("restic has printed invalid JSON")
     }
 
-    fn execute(&mut self, mut restic: Command) -> anyhow::Result<Output> {
+    fn execute(&mut self, mut restic: Command, target: Option<&Path>) -> anyhow::Result<Output> {
         restic.args(["--no-lock", "--", &self.request.snapshot]);
         let limits = self.limits;
         let check = move || limits.check();
-        let ended = program::run_checked(restic, check, |request| {
+        let ended = program::run_confined(restic, target, check, |request| {
             check()?;
             self.control_plane.send(Message::Request(request))
         })?;
