@@ -90,6 +90,10 @@ impl Migration {
             ensure!(age >= DISCOVERY_WAIT, "the CRD {name} does not exist yet");
             return Ok(End::Failed("resource does not exist in discovery".to_owned()));
         };
+        // Nothing may write the status of Kubus' own CRDs, and their objects have only ever had one version.
+        if group == kubus_api::GROUP && before["status"]["storedVersions"] == json!([served_version(&before)]) {
+            return Ok(End::Succeeded);
+        }
         let Some(version) = served_version(&before) else {
             return Ok(End::Failed(format!("the CRD {name} serves no version")));
         };

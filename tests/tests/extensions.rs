@@ -162,4 +162,5 @@ spec: {policyName: frozen, validationActions: [Deny]}
     migrate("again", cups, "Succeeded");
     assert_eq!(revisions(), after, "they were stored as v2");
     migrate("secrets", "{group: '', resource: secrets}", "Succeeded");
+    migrate("own", "{group: kubus.io, resource: clusterhosts}", "Succeeded");
 }
