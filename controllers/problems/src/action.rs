@@ -7,6 +7,7 @@ use crate::symptom::Symptom;
 use crate::text::line;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
+use kubus_api::image::{DIFFERS_FROM_REGISTRY, DIFFERS_REPEAT_INTERVAL};
 use kubus_api::problems::Subject;
 use kubus_api::release_guard::{Member, ReleaseGuard, ReleaseGuardSpec, Step};
 use kubus_api::volume_operation::{VolumeOperation, VolumeOperationSpec};
@@ -108,6 +109,18 @@ pub fn early_purge(event: &Event, is_node: impl Fn(&str) -> bool, now: Timestamp
     let summary =
         format!("{node} has purged deleted volumes before the end of their retention, since its disk is nearly full");
     (elapsed(time, now) < DATA_NOTICE).then(|| symptom(&root, PURGED_EARLY, &summary, "kubus volume deleted -A"))
+}
+
+/// A node's report that it keeps giving pods a loaded image. The reports of all nodes are one problem,
+/// which outlasts a lost Event.
+pub fn hidden_registry(event: &Event, is_node: impl Fn(&str) -> bool, now: Timestamp) -> Option<Symptom> {
+    event.involved_object.name.as_deref().filter(|name| is_node(name))?;
+    let time = event.last_timestamp.as_ref().or(event.metadata.creation_timestamp.as_ref())?.0;
+    let root = Subject::new("", "Check", "", "loaded-images");
+    let summary = "pods with imagePullPolicy Always get a loaded image, although its registry has another one";
+    let next = format!("kubus get events -n default --field-selector reason={DIFFERS_FROM_REGISTRY}");
+    (elapsed(time, now) < DIFFERS_REPEAT_INTERVAL * 5 / 2)
+        .then(|| symptom(&root, DIFFERS_FROM_REGISTRY, summary, &next))
 }
 
 /// It has happened, so it needs no delay.

@@ -13,6 +13,7 @@ use futures::StreamExt;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::JobStatus;
 use k8s_openapi::api::core::v1::{Event, PodSpec};
+use kubus_api::image::DIFFERS_FROM_REGISTRY;
 use kubus_api::problems::{Subject, Withdrawal};
 use kubus_api::release_guard::Member;
 use kubus_client::{Api, Bus, events, stored};
@@ -56,8 +57,8 @@ pub struct Evaluator<'a> {
     pub last_verdict: Mutex<Instant>,
     /// Brings the next round of observations forward.
     pub wants_observations: Notify,
-    /// The nodes that have purged data by themselves.
-    pub purges: Mutex<Vec<Symptom>>,
+    /// What nodes have reported in Events.
+    pub node_reports: Mutex<Vec<Symptom>>,
 }
 
 impl Evaluator<'_> {
@@ -94,13 +95,13 @@ impl Evaluator<'_> {
 
     pub async fn follow_observations(&self) {
         let mut failures = Failures::default();
-        self.read_purges().await;
+        self.read_node_reports().await;
         loop {
             tokio::time::sleep(OBSERVATION_PAUSE).await;
             _ = tokio::time::timeout(OBSERVATION_INTERVAL - OBSERVATION_PAUSE, self.wants_observations.notified())
                 .await;
             let (traffic, containers, ()) =
-                futures::join!(failing_pods(self.bus), failing_pods(self.bus), self.read_purges());
+                futures::join!(failing_pods(self.bus), failing_pods(self.bus), self.read_node_reports());
             let round = failures.compare(&traffic, &containers, self.cluster);
             lock(&self.tracker).servers = round.servers;
             let mut agenda = lock(self.agenda);
@@ -113,15 +114,17 @@ impl Evaluator<'_> {
     }
 
     /// After a failure, the last result stays.
-    async fn read_purges(&self) {
-        let selector = format!("involvedObject.kind=Node,reason={PURGED_EARLY}");
-        let Ok(events) = Api::<Event>::namespaced(self.bus, events::namespace("")).fields(&selector).list().await
-        else {
-            return;
+    async fn read_node_reports(&self) {
+        let list = |reason: &'static str| async move {
+            let selector = format!("involvedObject.kind=Node,reason={reason}");
+            Api::<Event>::namespaced(self.bus, events::namespace("")).fields(&selector).list().await
         };
+        let Ok(purges) = list(PURGED_EARLY).await else { return };
+        let Ok(images) = list(DIFFERS_FROM_REGISTRY).await else { return };
         let is_node = |name: &str| self.cluster.revision(&node::ROW, "", name).is_some();
-        let symptoms = events.iter().filter_map(|event| action::early_purge(event, is_node, clock::now()));
-        *lock(&self.purges) = symptoms.collect();
+        let purges = purges.iter().filter_map(|event| action::early_purge(event, is_node, clock::now()));
+        let image = images.iter().find_map(|event| action::hidden_registry(event, is_node, clock::now()));
+        *lock(&self.node_reports) = purges.chain(image).collect();
     }
 
     fn record_deleted_jobs(&self) {

@@ -65,7 +65,7 @@ async fn lead(bus: &Bus, config: &Config, cluster: &dyn Cluster, agenda: &Mutex<
         secrets: Mutex::default(),
         last_verdict: Mutex::new(Instant::now()),
         wants_observations: Notify::new(),
-        purges: Mutex::default(),
+        node_reports: Mutex::default(),
     };
     let (events, transitions) = mpsc::channel(EVENTS_LIMIT);
     let mut term = Term {
@@ -193,11 +193,11 @@ impl Term<'_> {
             let now = clock::now();
             // Before the tracker's lock, since the evaluator takes the agenda's first.
             let lateness = self.evaluator.lateness();
-            let purges = lock(&self.evaluator.purges).clone();
+            let node_reports = lock(&self.evaluator.node_reports).clone();
             let mut tracker = lock(&self.evaluator.tracker);
             if self.revisions.is_some() {
                 let symptoms = self.checks.iter().cloned().chain(self.notifier.symptoms()).chain(lateness);
-                let symptoms = symptoms.chain(purges);
+                let symptoms = symptoms.chain(node_reports);
                 tracker.observe_checks(symptoms.collect(), now);
             }
             // Routed first, so that a problem that ends at once is still reported.

@@ -8,6 +8,7 @@ mod field;
 mod file;
 pub mod loaded;
 mod login;
+mod published;
 mod relay;
 mod settings;
 mod tls;
@@ -15,6 +16,7 @@ mod upstream;
 
 pub use connection::UpstreamError;
 pub use file::{FILE_LIMIT_BYTES, FileError, Parsed, parse};
+pub use published::config_digests;
 pub use relay::Relay;
 pub use settings::{Credentials, Registries, SECRET_KEY, SECRET_NAME, SECRET_NAMESPACE, Source};
 pub use upstream::Upstream;

@@ -15,13 +15,14 @@ use std::time::Duration;
 use url::{Origin, Url};
 
 /// For a manifest, with the login. Layers have the pull's own deadline, because a cache may fetch them first.
-const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 const RETRIES_LIMIT: usize = 4;
 /// How many hosts' tokens are kept.
 const LOGINS_LIMIT: usize = 16;
-const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
-    application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.docker.distribution.manifest.v2+json, */*";
+pub(crate) const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
+    application/vnd.oci.image.manifest.v1+json, application/vnd.docker.distribution.manifest.list.v2+json, \
+    application/vnd.docker.distribution.manifest.v2+json, */*";
 
 /// A client of one [`Source`].
 pub struct Upstream {

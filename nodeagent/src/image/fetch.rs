@@ -181,6 +181,9 @@ impl ImageFetcher {
                 ImageFailure { reason: "ErrImagePull", message: format!("{LOADED_IMAGE_FAILED} {name:?}: {error:#}") }
             })?;
             if let Some(image) = image {
+                if policy == "Always" {
+                    loaded.note_skipped_pull(&reference, &logins.of(&reference));
+                }
                 return Ok(Fetched {
                     image,
                     message: format!("Container image {name:?} was loaded with `kubus image load`"),
@@ -280,10 +283,7 @@ impl ImageFetcher {
         let public_id = local.usable.as_ref().filter(|_| local.is_public).map(|image| image.id.as_str());
         let intent = access.as_ref().filter(|_| !own.is_empty()).map(|access| access.intend(reference, public_id));
         let intent = intent.transpose().map_err(unrecorded)?;
-        let mut shared = Vec::from_iter(registries::default_login(&registries, reference));
-        if let Some(directory) = &self.node_dir {
-            shared.extend(host_logins::of(directory, reference).await);
-        }
+        let shared = self.shared_logins(&registries, reference).await;
         let mut logins =
             own.iter().map(|login| (Some(*login), true)).chain(shared.iter().map(|login| (Some(login), false)));
         let (mut login, mut is_own) = logins.next().unwrap_or((None, false));
@@ -314,6 +314,30 @@ impl ImageFetcher {
             intent.finish();
         }
         result
+    }
+
+    /// The cluster's credentials for the image, and then the host's.
+    async fn shared_logins(&self, registries: &Registries, reference: &Reference) -> Vec<Login> {
+        let mut shared = Vec::from_iter(registries::default_login(registries, reference));
+        if let Some(directory) = &self.node_dir {
+            shared.extend(host_logins::of(directory, reference).await);
+        }
+        shared
+    }
+
+    /// The IDs of what a pull with `logins` would get. `None` if that is unknown for now.
+    pub(super) async fn published(
+        &self,
+        reference: &Reference,
+        mut logins: Vec<Login>,
+        architecture: &str,
+    ) -> Option<Vec<String>> {
+        let registries = match &self.registries {
+            Some(settings) => settings.current().await.ok()?,
+            None => Registries::default(),
+        };
+        logins.extend(self.shared_logins(&registries, reference).await);
+        registries::published(&registries, reference, &logins, architecture).await
     }
 
     /// Pulls the image, and succeeds only if the registry accepted `login`.

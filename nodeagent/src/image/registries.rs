@@ -61,6 +61,37 @@ pub(super) fn default_login(registries: &Registries, image: &Reference) -> Optio
     Some(Login { username, password, identity_token })
 }
 
+fn sources(registries: &Registries, image: &Reference, login: Option<&Login>) -> Vec<Source> {
+    let credentials = login.cloned().map(|Login { username, password, identity_token }| Credentials {
+        username,
+        password,
+        identity_token,
+    });
+    registries.sources(&image.registry, reference::path(image), credentials.as_ref())
+}
+
+/// The IDs that the first source with this tag has for it. They are empty if every source refuses the name, and `None` if
+/// one cannot be reached.
+pub(super) async fn published(
+    registries: &Registries,
+    image: &Reference,
+    logins: &[Login],
+    architecture: &str,
+) -> Option<Vec<String>> {
+    let tag = image.text.rsplit(':').next().unwrap_or_default();
+    let mut all: Vec<Source> = logins.iter().flat_map(|login| sources(registries, image, Some(login))).collect();
+    all.extend(sources(registries, image, None));
+    let mut result = Some(Vec::new());
+    for source in all {
+        match Box::pin(kubus_images::config_digests(source, tag, architecture)).await {
+            Ok(ids) => return Some(ids),
+            Err(UpstreamError::Unreachable(_)) => result = None,
+            Err(UpstreamError::Refused(_)) => {}
+        }
+    }
+    result
+}
+
 /// Pulls from the first source that has the image. `plain_pull` is Docker's own pull from the image's registry.
 pub(super) async fn pull(
     runtime: &dyn Runtime,
@@ -69,12 +100,7 @@ pub(super) async fn pull(
     login: Option<&Login>,
     plain_pull: impl Future<Output = Result<ImageInfo, PullError>>,
 ) -> Result<ImageInfo, PullError> {
-    let credentials = login.cloned().map(|Login { username, password, identity_token }| Credentials {
-        username,
-        password,
-        identity_token,
-    });
-    let mut sources = registries.sources(&image.registry, reference::path(image), credentials.as_ref());
+    let mut sources = sources(registries, image, login);
     let plain = sources.pop_if(|source| source.is_plain_pull);
     if sources.is_empty() && plain.is_some() {
         return plain_pull.await;

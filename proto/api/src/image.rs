@@ -4,6 +4,12 @@ use super::{ClusterResourceScope, Kind, Object};
 use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The reason of a node's Event, and of the problem, while a loaded name hides another image in its registry.
+pub const DIFFERS_FROM_REGISTRY: &str = "LoadedImageDiffers";
+/// How often the node repeats that Event. A shorter time would use up the rate limit of the node's Events.
+pub const DIFFERS_REPEAT_INTERVAL: Duration = Duration::from_mins(10);
 
 pub type ClusterImage = Object<ClusterImageSpec>;
 

@@ -81,3 +81,14 @@ fn early_purge_is_an_action_for_an_hour_and_only_of_a_real_node() {
     };
     assert_eq!([count("one", 1), count("one", 61), count("made-up", 1)], [1, 0, 0]);
 }
+
+#[test]
+fn hidden_registry_is_a_problem_while_a_real_node_repeats_its_event() {
+    let now = jiff::Timestamp::UNIX_EPOCH;
+    let count = |node: &str, minutes: u64| {
+        let event = serde_json::json!({"metadata": {}, "involvedObject": {"name": node}, "lastTimestamp": now});
+        let event = serde_json::from_value(event).expect("an Event");
+        crate::action::hidden_registry(&event, |name| name == "one", now + Duration::from_mins(minutes)).iter().count()
+    };
+    assert_eq!([count("one", 21), count("one", 26), count("other", 0)], [1, 0, 0]);
+}

@@ -1,5 +1,6 @@
 //! The images of `kubus image load`. Each node keeps their chunks, so a node that joins later can copy them from any other.
 
+mod hidden;
 mod plan;
 mod tasks;
 mod transfer;
@@ -52,6 +53,7 @@ struct State {
     wanted: BTreeMap<String, ClusterImageSpec>,
     records: BTreeMap<String, Record>,
     jobs: BTreeMap<String, tasks::Job>,
+    hidden: BTreeMap<String, hidden::Hidden>,
 }
 
 impl LoadedImages {
@@ -68,7 +70,7 @@ impl LoadedImages {
             architecture: architecture.to_owned(),
             store: ChunkStore::new(data_dir.join(CHUNKS_DIRECTORY)),
             data_dir,
-            state: Mutex::new(State { wanted, records, jobs: BTreeMap::new() }),
+            state: Mutex::new(State { wanted, records, jobs: BTreeMap::new(), hidden: BTreeMap::new() }),
             listing: tokio::sync::Mutex::default(),
             turns: WeakMap::default(),
             loads: tokio::sync::watch::Sender::default(),
@@ -95,9 +97,10 @@ impl LoadedImages {
                 Err(ApiFailure::Gone) => anyhow::bail!("the API server does not serve ClusterImages yet"),
                 list => serde_json::from_value(list.context("cannot list the ClusterImages")?)?,
             };
-        let State { wanted, records, jobs } = &mut *self.state();
+        let State { wanted, records, jobs, hidden } = &mut *self.state();
         *wanted = list.items.into_iter().map(|image| (canonical_name(&image.spec.image), image.spec)).collect();
         jobs.retain(|name, _| wanted.contains_key(name));
+        hidden.retain(|name, _| wanted.contains_key(name));
         let count = records.len();
         records.retain(|name, _| wanted.contains_key(name));
         if records.len() == count { Ok(()) } else { self.save(records) }

@@ -27,17 +27,20 @@ pub(super) struct Job {
     result: Shared<BoxFuture<'static, Result<(), String>>>,
 }
 
-/// Gets the images that were loaded while the node was absent, and removes unused chunks. Never returns.
+/// Never returns.
 pub(crate) async fn follow(context: Arc<Context>) {
     let Some(images) = context.images.loaded() else { return std::future::pending().await };
+    tokio::join!(synchronize(&context, images), super::hidden::follow(&context, images));
+}
+
+/// Gets the images that were loaded while the node was absent, and removes unused chunks.
+async fn synchronize(context: &Context, images: &LoadedImages) {
     let mut next_sweep = Instant::now();
     loop {
         match images.refresh().await {
             Ok(()) => {
                 let names: Vec<String> = images.state().wanted.keys().cloned().collect();
-                stream::iter(names)
-                    .for_each_concurrent(IMAGES_IN_FLIGHT, |name| catch_up(&context, images, name))
-                    .await;
+                stream::iter(names).for_each_concurrent(IMAGES_IN_FLIGHT, |name| catch_up(context, images, name)).await;
                 if Instant::now() >= next_sweep {
                     next_sweep = Instant::now() + SWEEP_INTERVAL;
                     sweep(images).await;
