@@ -1,5 +1,6 @@
 //! Diagnoses claims whose local data is missing, or on a node that is down.
 
+use super::outlook::protection::outdated;
 use super::{node, pod, storage, stranded};
 use crate::cache::Filter;
 use crate::finding::Finding;
@@ -9,8 +10,8 @@ use crate::report::ObjectRef;
 use crate::typed::{Claim, Event, OrEmpty, Pod};
 use crate::view::{CLAIM, Lookup, NODE, View};
 use k8s_openapi::api::core::v1;
-use kubus_api::outage::{Fallback, adopt_command, lost_command, outdated_predicate};
-use kubus_api::standby::{Obstacle, VolumeStandby};
+use kubus_api::outage::{Fallback, lost_command};
+use kubus_api::standby::Obstacle;
 use kubus_proto::marker::{DATA_MISSING, NEXT_STEP, NODE_NOT_READY, ON_NODE, claim_data};
 use kubus_proto::selector::is_dns_label;
 use kubus_proto::storage::directory_of;
@@ -86,16 +87,6 @@ fn outage(view: &View, claim: Claim) -> Option<Finding> {
         }
         _ => finding,
     })
-}
-
-/// A claim's node has booted from an older disk.
-fn outdated(view: &View, claim: Claim) -> Option<Finding> {
-    let standby = view.get(stranded::STANDBY, "", claim.spec.volume_name.as_deref()?).found()?;
-    let standby: &VolumeStandby = standby.decoded()?;
-    let spec = &standby.spec;
-    let predicate = outdated_predicate(&spec.primary, &spec.standby, standby.newer_round()?.time);
-    let finding = Finding::unhealthy("VolumeLost", phrase!("has data that {}", Name(predicate)));
-    Some(finding.next(adopt_command(&spec.claim, &spec.primary, &spec.standby)))
 }
 
 fn without_node(view: &View, host: &str, summary: Phrase) -> Finding {

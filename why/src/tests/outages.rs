@@ -114,6 +114,7 @@ async fn claim_that_is_older_than_its_standby_offers_both_copies() {
     let report = fake.explain().await;
     assert_eq!(verdict(&report), "persistentvolumeclaim/d VolumeLost");
     assert!(report.next.is_some_and(|next| next.starts_with("kubus volume adopt d -n a --node n2 ")));
+    assert!(endangered_claims(&fake, &[]).await[0].contains("has gone back in time on n1"));
 }
 
 #[tokio::test]

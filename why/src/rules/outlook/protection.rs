@@ -11,6 +11,7 @@ use crate::view::{STORAGE_CLASS, View};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1;
 use k8s_openapi::api::storage::v1::StorageClass;
+use kubus_api::outage::{adopt_command, outdated_predicate};
 use kubus_api::standby::{Cause, FAILOVER, Failover, Obstacle, Promotion, Protection, VolumeStandby};
 use kubus_proto::duration::human;
 use kubus_proto::sized_volumes::{Capacity, FORMAT, Format, format_for, supports_thin};
@@ -70,9 +71,18 @@ pub fn of_claim(view: &View, claim: Claim) -> Option<Finding> {
         Protection::Copying => Some(format!("its first copy to the standby {} is not complete", standby.spec.standby)),
         Protection::Current | Protection::Behind(_) => Some(format!("it has a standby on {}", standby.spec.standby)),
     };
-    let finding = lag(view, standby).or_else(|| obstacle(view, claim, standby));
+    let finding = outdated(view, claim).or_else(|| lag(view, standby)).or_else(|| obstacle(view, claim, standby));
     let finding = finding.unwrap_or_else(|| Finding::healthy("").evidence(state));
     Some(finding.evidence(lossy_promotion(standby).map(|promotion| phrase!("it {}", loss(promotion)))))
+}
+
+/// A claim whose node has booted from an older disk.
+pub fn outdated(view: &View, claim: Claim) -> Option<Finding> {
+    let standby = standby_of(view, claim)?;
+    let spec = &standby.spec;
+    let predicate = outdated_predicate(&spec.primary, &spec.standby, standby.newer_round()?.time);
+    let finding = Finding::unhealthy("VolumeLost", phrase!("has data that {}", Name(predicate)));
+    Some(finding.next(adopt_command(&spec.claim, &spec.primary, &spec.standby)))
 }
 
 /// Only a Btrfs volume gets a VolumeStandby, so nothing else reports that the others ignore the setting.
