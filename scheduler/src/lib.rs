@@ -20,6 +20,7 @@ mod equivalence;
 mod executor;
 pub mod explain;
 mod fit_error;
+pub mod forecast;
 pub mod node;
 mod nominations;
 pub mod object_cache;

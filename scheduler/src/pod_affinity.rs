@@ -46,7 +46,12 @@ impl PodTerm {
                 selector.is_empty()
                     || namespaces.get(&traits.namespace).is_some_and(|namespace| selector.matches(namespace))
             });
-        in_reach && self.selector.as_ref().is_some_and(|selector| selector.matches(&traits.labels))
+        in_reach && self.matches_labels(&traits.labels)
+    }
+
+    /// Whether it selects a pod with these labels, if that is in one of its namespaces.
+    pub fn matches_labels(&self, labels: &Labels) -> bool {
+        self.selector.as_ref().is_some_and(|selector| selector.matches(labels))
     }
 
     /// The namespaces that it selects, unless it has a namespace selector.

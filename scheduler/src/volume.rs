@@ -28,7 +28,7 @@ const BLOCK: &str = "Block";
 const SNAPSHOT_GROUP: &str = "snapshot.storage.k8s.io";
 
 /// A PersistentVolumeClaim.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claim {
     /// Namespace.
     pub namespace: Box<str>,
@@ -112,6 +112,18 @@ impl Claim {
             source_node: note(SOURCE_NODE).filter(|node| !node.is_empty()).map(|node| node.as_str().into()),
         };
         Some((read.key().into(), read))
+    }
+
+    /// The claim of a bound volume with its key, as far as the volume shows it.
+    pub(crate) fn bound_to(volume: &api::PersistentVolume) -> Option<(Arc<str>, Self)> {
+        let reference = volume.spec.as_ref()?.claim_ref.as_ref()?;
+        let claim = Self {
+            namespace: text(reference.namespace.as_ref()),
+            name: text(reference.name.as_ref()),
+            volume: Some(volume.metadata.name.as_deref()?.into()),
+            ..Self::default()
+        };
+        Some((claim.key().into(), claim))
     }
 
     /// `namespace/name`.

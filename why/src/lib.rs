@@ -31,6 +31,9 @@ mod typed;
 mod view;
 mod workload;
 
+// Where pods could run. This crate is the others' one way to the scheduler's filters.
+pub use kubus_scheduler::forecast;
+
 pub use report::{Cause, Health, Link, LinkResult, ObjectRef, Problems, Report};
 pub use source::{Source, read_stream};
 pub use status::endangered_claims;
