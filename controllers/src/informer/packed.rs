@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kubus_client::stored;
 use kubus_proto::codec;
 use kubus_proto::rng::HashMap;
+use kubus_proto::storage::HOSTNAME;
 use lz4_flex::block::{compress_prepend_size_with_dict, decompress_size_prepended_with_dict};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -36,6 +37,8 @@ pub(crate) struct PackedPod {
     pub is_finished: bool,
     /// Whether it has a volume that is a PersistentVolumeClaim, ephemeral or not.
     pub has_claims: bool,
+    /// Whether it may keep other pods from nodes besides its own.
+    pub has_wide_anti_affinity: bool,
 }
 
 impl PackedPod {
@@ -49,6 +52,12 @@ impl PackedPod {
         // A value may not survive encoding, such as a time before the year 0. This decoder drops it.
         Arc::new(stored::decode(&bytes.expect("compressed by this process")).expect("encoded from a Pod"))
     }
+}
+
+fn has_wide_anti_affinity(pod: &Pod) -> bool {
+    let rules = pod.spec.as_ref().and_then(|spec| spec.affinity.as_ref()?.pod_anti_affinity.as_ref());
+    let terms = rules.and_then(|rules| rules.required_during_scheduling_ignored_during_execution.as_ref());
+    terms.into_iter().flatten().any(|term| term.topology_key != HOSTNAME)
 }
 
 /// Packs pods, and keeps the recently read ones decoded.
@@ -77,6 +86,7 @@ impl Packer {
             is_deleting: object::is_deleting(&pod.metadata),
             is_finished: pods::is_finished(pod),
             has_claims: volumes.any(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()),
+            has_wide_anti_affinity: has_wide_anti_affinity(pod),
         }
     }
 

@@ -1,7 +1,7 @@
 //! Finds the volumes of a namespace that pods use together, and what they ask for.
 
-use super::decode;
-use super::placement::Nodes;
+use super::nodes::Nodes;
+use super::{constraints, decode};
 use crate::informer::custom::CustomResource;
 use crate::informer::{Caches, Index};
 use crate::object::{self, Key};
@@ -18,6 +18,7 @@ use kubus_proto::kinds::pod;
 use kubus_proto::local_data::MOVING_TO;
 use kubus_proto::sized_volumes::{Format, capacity_bytes};
 use kubus_proto::storage::{LOCAL_FINALIZER, class_of_volume, directory_of};
+use kubus_why::forecast::recorded;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -30,6 +31,8 @@ pub(super) struct Claimed {
     pub failover: Failover,
     /// Those that use it, and have not ended.
     pub pods: Vec<Arc<Pod>>,
+    /// Where the pods of each of its workloads may run, also those that have none now. Empty if that is unknown.
+    pub constraints: Vec<Pod>,
 }
 
 /// Claims that must stay on one node.
@@ -40,7 +43,7 @@ pub(super) struct Linked {
     has_anchor: bool,
 }
 
-fn bound_volume(caches: &Caches, claim: &PersistentVolumeClaim) -> Option<Arc<PersistentVolume>> {
+pub(super) fn bound_volume(caches: &Caches, claim: &PersistentVolumeClaim) -> Option<Arc<PersistentVolume>> {
     caches.persistent_volumes.get(&Key::new("", volume_name(claim)?)).filter(|volume| is_kept_for(volume, claim))
 }
 
@@ -64,14 +67,15 @@ fn requested(claim: &PersistentVolumeClaim, class: Option<&StorageClass>) -> Fai
 
 pub(super) fn find(caches: &Caches, kind: &CustomResource, namespace: &str) -> Vec<Linked> {
     let mut users: BTreeMap<String, Vec<Arc<Pod>>> = BTreeMap::new();
-    for pod in caches.pods.with_claims(namespace).into_iter().filter(|pod| !pods::is_finished(pod)) {
+    for pod in caches.pods.with_claims(namespace) {
         claims_of(&pod).for_each(|claim| users.entry(claim).or_default().push(pod.clone()));
     }
     let mut all = Vec::new();
     let mut anchored_pods = BTreeSet::new();
     for claim in caches.persistent_volume_claims.select(&Index::Namespace(namespace.to_owned())) {
         let Some(volume) = bound_volume(caches, &claim) else { continue };
-        let pods = users.remove(object::name(&claim.metadata)).unwrap_or_default();
+        let users = users.remove(object::name(&claim.metadata)).unwrap_or_default();
+        let pods: Vec<Arc<Pod>> = users.iter().filter(|pod| !pods::is_finished(pod)).cloned().collect();
         let class = caches.storage_classes.get(&Key::new("", class_of_volume(&volume)));
         let failover = if is_eligible(&volume, &claim) { requested(&claim, class.as_deref()) } else { Failover::None };
         if failover == Failover::None
@@ -83,7 +87,9 @@ pub(super) fn find(caches: &Caches, kind: &CustomResource, namespace: &str) -> V
         }
         if is_eligible(&volume, &claim) {
             let object = kind.store.get(&Key::of(&volume.metadata)).and_then(|object| decode(&object));
-            all.push(Claimed { claim, volume, class, object, failover, pods });
+            let earlier = object.as_ref().map(|object| recorded(&object.metadata)).unwrap_or_default();
+            let constraints = constraints::update(caches, earlier, &users);
+            all.push(Claimed { claim, volume, class, object, failover, pods, constraints });
         }
     }
     let is_anchored = |pod: &Arc<Pod>| anchored_pods.contains(object::uid(&pod.metadata));
@@ -137,7 +143,7 @@ impl Claimed {
         })
     }
 
-    fn to_member(&self, nodes: &Nodes) -> Member {
+    fn to_member(&self, nodes: &Nodes<'_>) -> Member {
         let node = nodes.name_of(hostname_of(&self.volume).unwrap_or_default());
         let on_node = self.pods.iter().filter(|pod| pods::node_name(pod) == Some(&node) && !uses_host_network(pod));
         let addresses = on_node.filter_map(|pod| pod.status.as_ref()?.pod_ips.as_ref()).flatten();
@@ -167,8 +173,16 @@ fn uses_host_network(pod: &Pod) -> bool {
 }
 
 impl Linked {
-    fn pods(&self) -> impl Iterator<Item = &Pod> {
+    pub(super) fn pods(&self) -> impl Iterator<Item = &Pod> {
         self.claims.iter().flat_map(|claimed| &claimed.pods).map(|pod| &**pod)
+    }
+
+    pub(super) fn constraints(&self) -> impl Iterator<Item = &Pod> {
+        self.claims.iter().flat_map(|claimed| &claimed.constraints)
+    }
+
+    pub(super) fn classes(&self) -> impl Iterator<Item = &StorageClass> {
+        self.claims.iter().filter_map(|claimed| claimed.class.as_deref())
     }
 
     /// What keeps claims that ask for automatic failover from it.
@@ -184,7 +198,8 @@ impl Linked {
         }
     }
 
-    pub(super) fn to_group(&self, nodes: &Nodes, has_three_control_planes: bool) -> Group {
+    /// Without its `nodes` and `candidates`.
+    pub(super) fn to_group(&self, nodes: &Nodes<'_>, has_three_control_planes: bool) -> Group {
         let wanted = self.claims.iter().map(|claimed| claimed.failover).max().unwrap_or_default();
         let obstacle = match wanted {
             Failover::None => None,
@@ -192,15 +207,12 @@ impl Linked {
             Failover::Manual => None,
             Failover::Automatic => self.obstacle_to_automatic(has_three_control_planes),
         };
-        let mut group = Group {
+        Group {
             name: self.claims.first().map_or("", |claimed| object::name(&claimed.volume.metadata)).to_owned(),
             members: self.claims.iter().map(|claimed| claimed.to_member(nodes)).collect(),
             failover: if obstacle.is_some() { Failover::Manual } else { wanted },
             obstacle,
             ..Group::default()
-        };
-        let classes: Vec<&StorageClass> = self.claims.iter().filter_map(|claimed| claimed.class.as_deref()).collect();
-        nodes.describe(&mut group, &self.pods().collect::<Vec<_>>(), &classes);
-        group
+        }
     }
 }

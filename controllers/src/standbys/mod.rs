@@ -2,10 +2,14 @@
 //!
 //! Pods link only claims of their own namespace, so a namespace is planned as a whole.
 
+mod constraints;
 pub(crate) mod fences;
+mod fit;
 mod groups;
+mod nodes;
 mod placement;
 pub(crate) mod retirement;
+mod shortfall;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +22,7 @@ use crate::plan::{Action, EventDraft, Found, Lookup, Plan, Severity, Target};
 use crate::volumes::local_data::other_copy;
 use crate::volumes::protection::claims_of;
 use crate::volumes::{annotation, volume_name};
+use fit::Fit;
 use groups::Claimed;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kubus_api::standby::{Cause, Failover, VolumeStandby, VolumeStandbySpec};
@@ -29,16 +34,20 @@ use kubus_proto::kinds::{config_map, node, persistent_volume, persistent_volume_
 use kubus_proto::local_data::MOVING_TO;
 use kubus_proto::sized_volumes::{Capacity, Format};
 use kubus_proto::storage::{HOSTNAME, LOCAL_DIRECTORY};
+use kubus_why::forecast::POD_CONSTRAINTS;
+use nodes::Nodes;
+use placement::Placement;
 use serde::Deserialize;
 use serde_json::json;
+use shortfall::{SHORTFALLS, Shortfalls};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 const COMPONENT: &str = "standby-controller";
 /// The name of the CRD.
 const DEFINITION: &str = "volumestandbys.kubus.io";
-/// How often a standby that is down or cordoned is considered for replacement.
-const REPLACEMENT_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a standby is checked. Unlike a watch of the pods on its node, this costs the same however fast they change.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Row of the controllers table. A key is a namespace, without a name.
 pub static CONTROLLER: Controller = Controller {
@@ -151,13 +160,14 @@ fn contradicts(member: &Member) -> bool {
 fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
     let mut plan = Plan::nothing();
     let Some(kind) = o.caches.custom.get(DEFINITION).filter(|kind| kind.store.is_ready()) else {
-        plan.again_after(REPLACEMENT_INTERVAL);
+        plan.again_after(CHECK_INTERVAL);
         return plan;
     };
     if !o.in_flight.is_empty() {
         return plan;
     }
-    let nodes = placement::Nodes::new(o.caches);
+    let nodes = Nodes::new(o.caches);
+    let mut placement = Placement { nodes: &nodes, fit: Fit::new(o.caches, &kind), now: o.now.wall, seed: o.seed };
     for linked in groups::find(o.caches, &kind, &key.namespace) {
         let wants_automatic = linked.claims.iter().any(|claimed| claimed.failover == Failover::Automatic);
         let has_three = wants_automatic
@@ -167,6 +177,7 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
                 None => return plan,
             };
         let mut group = linked.to_group(&nodes, has_three);
+        let shortfalls = placement.describe(&mut group, &linked);
         for (claimed, member) in linked.claims.iter().zip(&mut group.members) {
             if group.nodes.get(&member.volume.node).is_none_or(|node| node.down_since.is_some()) {
                 let Some(other) = other_copy(o, &claimed.volume, &mut plan) else { return plan };
@@ -186,12 +197,12 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
                 (Some(Step::Write(spec)), Some(object)) => write(&kind, claimed, object, &spec, &mut plan),
                 (Some(Step::Repoint), Some(object)) => repoint(o.caches, &claimed.volume, object, &mut plan),
                 (Some(Step::ReleasePods), _) => release_pods(claimed, member, &mut plan),
+                (None, Some(object)) => record(&kind, claimed, object, &shortfalls, &mut plan),
                 _ => {}
             }
         }
-        let standbys = group.members.iter().filter_map(|member| group.nodes.get(&member.object.as_ref()?.spec.standby));
-        if standbys.into_iter().any(|node| node.down_since.is_some() || node.cordoned_since.is_some()) {
-            plan.again_after(REPLACEMENT_INTERVAL);
+        if group.members.iter().any(|member| member.object.is_some()) {
+            plan.again_after(CHECK_INTERVAL);
         }
     }
     plan
@@ -199,8 +210,37 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
 
 fn create(kind: &CustomResource, claimed: &Claimed, spec: VolumeStandbySpec) -> Action {
     let name = object::name(&claimed.volume.metadata).to_owned();
-    let object = json!(VolumeStandby::new("", &name, spec));
-    Action::Create { row: kind.row, namespace: String::new(), name, object }
+    let mut object = VolumeStandby::new("", &name, spec);
+    object.metadata.annotations = constraints_text(claimed).map(|text| [(POD_CONSTRAINTS.to_owned(), text)].into());
+    Action::Create { row: kind.row, namespace: String::new(), name, object: json!(object) }
+}
+
+fn constraints_text(claimed: &Claimed) -> Option<String> {
+    (!claimed.constraints.is_empty()).then(|| json!(claimed.constraints).to_string())
+}
+
+/// Stores what the next choice of a standby must know. The nodes have no use for it, so it is not in the spec.
+fn record(kind: &CustomResource, claimed: &Claimed, object: &VolumeStandby, shortfalls: &Shortfalls, plan: &mut Plan) {
+    let earlier = Shortfalls::read(&object.metadata);
+    let constraints = constraints_text(claimed);
+    let is_recorded = earlier == *shortfalls && annotation(&object.metadata, POD_CONSTRAINTS) == constraints.as_deref();
+    // A write would make the nodes repeat the reports that a takeover waits for.
+    if is_recorded || object.spec.takeover.is_some() {
+        return;
+    }
+    let annotations = json!({POD_CONSTRAINTS: constraints, SHORTFALLS: shortfalls.to_annotation()});
+    let patch = json!({"metadata": {"annotations": annotations}});
+    let action = Action::Patch { target: Target::exact(kind.row, &object.metadata), subresource: "", patch };
+    let standby = &object.spec.standby;
+    match (earlier.get(standby), shortfalls.get(standby)) {
+        (None, Some(shortfall)) => {
+            let claim = (&persistent_volume_claim::ROW, &claimed.claim.metadata);
+            let message = format!("the standby on {standby} could not take over: {}", shortfall.reason);
+            let event = EventDraft::new(COMPONENT, claim, Severity::Warning, "StandbyUnsuitable", message);
+            plan.act_with_event(action, event);
+        }
+        _ => plan.act(action),
+    }
 }
 
 /// Every write depends on the nodes' reports, so it applies only to the version that was read.

@@ -3,11 +3,13 @@
 use super::DEFINITION;
 use crate::informer::custom::tests::{definition, row_of};
 use crate::simulation::Simulation;
-use crate::volumes::fixture::{self, add_claim, add_node, annotations, assert_event, volume};
+use crate::volumes::fixture::{self, GIB, add_claim, annotations, assert_event, volume};
 use kubus_api::standby::{FAILOVER, FENCED_ADDRESSES, Failover, Obstacle, VolumeStandby};
 use kubus_client::watch::Event;
 use kubus_proto::KindRow;
-use kubus_proto::kinds::{custom_resource_definition, node, persistent_volume_claim, pod, storage_class};
+use kubus_proto::kinds::{custom_resource_definition, node, persistent_volume_claim, pod, stateful_set, storage_class};
+use kubus_proto::sized_volumes::CAPACITY;
+use kubus_why::forecast::POD_CONSTRAINTS;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -34,10 +36,22 @@ fn cluster() -> Simulation {
         kind.store.apply(Event::InitDone, Duration::ZERO);
         kind.store.learned();
     }
+    for name in ["n1", "n2"] {
+        offer_cpus(&cluster, name);
+    }
     for claim in ["data", "log"] {
         add_claim(&mut cluster, claim, "auto", "1Gi", Some("n1"), json!({}));
     }
     cluster
+}
+
+fn offer_cpus(cluster: &Simulation, name: &str) {
+    cluster.patch(&node::ROW, "", name, json!({"status": {"allocatable": {"cpu": "4", "pods": "10"}}}));
+}
+
+fn add_node(cluster: &Simulation, name: &str) {
+    fixture::add_node(cluster, name);
+    offer_cpus(cluster, name);
 }
 
 fn add_pod(cluster: &mut Simulation, claims: &[&str], mut spec: Value) {
@@ -198,4 +212,146 @@ fn a_standby_stays_within_the_topology_of_its_class() {
     cluster.patch(&storage_class::ROW, "", "auto", json!({"allowedTopologies": [term]}));
     cluster.settle();
     assert_eq!(standby(&cluster, "data").expect("an object").spec.standby, "n3");
+}
+
+fn standby_node(cluster: &Simulation, claim: &str) -> String {
+    standby(cluster, claim).expect("an object").spec.standby
+}
+
+fn wait(cluster: &mut Simulation, seconds: u64) {
+    cluster.pass(seconds);
+    cluster.settle();
+}
+
+fn requesting(cpus: &str) -> Value {
+    json!({"containers": [{"name": "c", "resources": {"requests": {"cpu": cpus}}}]})
+}
+
+/// Creates a pod with the label `app: db` that has the claim of its name, if there is one.
+fn add_named_pod(cluster: &mut Simulation, name: &str, node: &str, mut spec: Value) {
+    spec["nodeName"] = json!(node);
+    spec["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": name}}]);
+    let metadata = json!({"namespace": "ns", "name": name, "labels": {"app": "db"}});
+    cluster.create(&pod::ROW, json!({"metadata": metadata, "spec": spec}));
+    wait(cluster, 10);
+}
+
+fn remove_pod(cluster: &mut Simulation, name: &str) {
+    cluster.patch(&pod::ROW, "ns", name, json!({"status": {"phase": "Succeeded"}}));
+    cluster.delete(&pod::ROW, "ns", name, None);
+    wait(cluster, 10);
+}
+
+#[test]
+fn selector_outlasts_its_pod_and_the_pods_of_other_workloads() {
+    let mut cluster = cluster();
+    cluster.patch(&node::ROW, "", "n1", json!({"metadata": {"labels": {"site": "office"}}}));
+    let set = cluster.create(&stateful_set::ROW, json!({"metadata": {"namespace": "ns", "name": "db"}}));
+    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": set["metadata"]["uid"],
+        "controller": true});
+    let spec = json!({"nodeName": "n1", "nodeSelector": {"site": "office"},
+        "containers": [{"name": "c", "env": [{"name": "PASSWORD", "value": "hunter2"}]}],
+        "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]});
+    let metadata = json!({"namespace": "ns", "name": "db-0", "ownerReferences": [owner]});
+    cluster.create(&pod::ROW, json!({"metadata": metadata, "spec": spec}));
+    cluster.settle();
+    remove_pod(&mut cluster, "db-0");
+    assert_eq!((standby_node(&cluster, "data").as_str(), obstacle(&cluster)), ("", Some(Obstacle::NoSuitableNode)));
+    let annotations = standby(&cluster, "data").expect("an object").metadata.annotations.expect("annotations");
+    assert!(!annotations[POD_CONSTRAINTS].contains("hunter2"));
+
+    add_named_pod(&mut cluster, "data", "n1", json!({}));
+    assert_eq!(standby_node(&cluster, "data"), "", "the StatefulSet may be scaled up again");
+    cluster.delete(&stateful_set::ROW, "ns", "db", None);
+    wait(&mut cluster, 10);
+    assert_eq!(standby_node(&cluster, "data"), "n2");
+}
+
+#[test]
+fn unknown_pods_keep_their_standby_but_get_none_on_a_node_with_other_labels() {
+    let mut cluster = cluster();
+    cluster.patch(&node::ROW, "", "n2", json!({"metadata": {"labels": {"site": "cloud"}}}));
+    add_claim(&mut cluster, "new", "auto", "1Gi", Some("n1"), json!({}));
+    assert_eq!(["data", "new"].map(|claim| standby_node(&cluster, claim)), ["n2", ""]);
+    add_named_pod(&mut cluster, "new", "n1", json!({}));
+    assert_eq!(standby_node(&cluster, "new"), "n2");
+}
+
+#[test]
+fn standby_without_room_for_the_pod_is_reported_or_replaced_once_that_has_lasted() {
+    let mut cluster = cluster();
+    add_pod(&mut cluster, &["data"], requesting("3"));
+    add_named_pod(&mut cluster, "neighbour", "n2", requesting("2"));
+    assert_event(&mut cluster, "the standby on n2 could not take over: the pods could not run there: Insufficient cpu");
+    assert_eq!(obstacle(&cluster), None);
+    wait(&mut cluster, 180);
+    assert_eq!((standby_node(&cluster, "data").as_str(), obstacle(&cluster)), ("n2", Some(Obstacle::NoSuitableNode)));
+    remove_pod(&mut cluster, "neighbour");
+    assert_eq!(obstacle(&cluster), None);
+
+    add_node(&cluster, "n3");
+    add_named_pod(&mut cluster, "job", "n2", requesting("2"));
+    wait(&mut cluster, 170);
+    assert_eq!(standby_node(&cluster, "data"), "n2");
+    wait(&mut cluster, 10);
+    assert_eq!((standby_node(&cluster, "data").as_str(), obstacle(&cluster)), ("n3", None));
+    remove_pod(&mut cluster, "job");
+    wait(&mut cluster, 600);
+    assert_eq!(standby_node(&cluster, "data"), "n3");
+}
+
+#[test]
+fn only_one_of_two_groups_that_do_not_fit_together_leaves_its_standby() {
+    let mut cluster = cluster();
+    for claim in ["data", "log"] {
+        add_named_pod(&mut cluster, claim, "n1", requesting("2"));
+    }
+    add_named_pod(&mut cluster, "neighbour", "n2", requesting("1"));
+    add_node(&cluster, "n3");
+    for _ in 0..3 {
+        wait(&mut cluster, 180);
+        let mut nodes = ["data", "log"].map(|claim| standby_node(&cluster, claim));
+        nodes.sort();
+        assert_eq!(nodes, ["n2", "n3"]);
+    }
+}
+
+#[test]
+fn standby_avoids_the_zone_of_a_pod_that_its_own_must_avoid() {
+    let mut cluster = cluster();
+    for name in ["n3", "n4"] {
+        add_node(&cluster, name);
+    }
+    for (name, zone) in [("n1", "a"), ("n2", "b"), ("n3", "b"), ("n4", "c")] {
+        cluster.patch(&node::ROW, "", name, json!({"metadata": {"labels": {"zone": zone}}}));
+    }
+    add_named_pod(&mut cluster, "replica", "n3", json!({}));
+    let terms = json!([{"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "db"}}}]);
+    let affinity = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}});
+    add_named_pod(&mut cluster, "data", "n1", json!({"affinity": affinity}));
+    wait(&mut cluster, 180);
+    assert_eq!(standby_node(&cluster, "data"), "n4");
+}
+
+#[test]
+fn standby_that_stays_behind_on_a_full_disk_is_replaced_and_does_not_return() {
+    let mut cluster = cluster();
+    add_node(&cluster, "n3");
+    let set_room = |cluster: &Simulation, name: &str, bytes: u64| {
+        let capacity = json!({"bytes": bytes, "formats": ["btrfs"]}).to_string();
+        cluster.patch(&node::ROW, "", name, annotations(json!({CAPACITY: capacity})));
+    };
+    let stay_behind = |cluster: &mut Simulation| {
+        report(cluster, "primary", json!({"behindSince": "2020-01-01T00:00:00Z", "error": "failed"}));
+        wait(cluster, 180);
+    };
+    stay_behind(&mut cluster);
+    assert_eq!(standby_node(&cluster, "data"), "n2", "its disk is not the cause");
+    set_room(&cluster, "n2", 0);
+    stay_behind(&mut cluster);
+    assert_eq!(standby_node(&cluster, "data"), "n3");
+    set_room(&cluster, "n2", GIB);
+    set_room(&cluster, "n3", 0);
+    stay_behind(&mut cluster);
+    assert_eq!((standby_node(&cluster, "data").as_str(), obstacle(&cluster)), ("n3", Some(Obstacle::NoSuitableNode)));
 }
