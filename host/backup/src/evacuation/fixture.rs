@@ -13,6 +13,8 @@ fn decode<T: DeserializeOwned>(object: Value) -> T {
 
 /// Reads `node:NAME`, `claim:NAME:NODE`, `pod:NAME:NODE:CLAIMS`, `standby:CLAIM:PRIMARY:STANDBY` and `move:CLAIM:NODE`,
 /// each with optional flags. A volume has the name of its claim. A standby that is behind has data of the second 10.
+///
+/// A node has room for one `large` pod. Each `sibling` and `replica` has the same controller, and the latter prefer to be apart.
 pub fn objects(words: &str) -> Objects {
     let mut objects = Objects::default();
     for word in words.split(' ') {
@@ -22,7 +24,8 @@ pub fn objects(words: &str) -> Objects {
             ["node", name, ..] => objects.nodes.push(decode(json!({
                 "metadata": {"name": name, "labels": {HOSTNAME: name}, "annotations": {LOCAL_DIRECTORY: "/v"}},
                 "spec": {"unschedulable": has("cordoned")},
-                "status": {"conditions": [{"type": "Ready", "status": if has("down") { "Unknown" } else { "True" }}]},
+                "status": {"conditions": [{"type": "Ready", "status": if has("down") { "Unknown" } else { "True" }}],
+                    "allocatable": {"cpu": "4", "pods": "10"}},
             }))),
             ["claim", name, node, ..] => {
                 let term = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [node]}]});
@@ -39,11 +42,19 @@ pub fn objects(words: &str) -> Objects {
                 let volumes: Vec<Value> = claims.split_terminator(',').map(source).collect();
                 let terms = has("apart").then(|| json!([{"topologyKey": HOSTNAME, "labelSelector": {}}]));
                 let kind = if has("daemon") { "DaemonSet" } else { "StatefulSet" };
-                let owner = json!({"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": name, "controller": !has("bare")});
+                let controller = if has("sibling") || has("replica") { "set" } else { name };
+                let owner = json!({"apiVersion": "apps/v1", "kind": kind, "name": controller, "uid": controller,
+                    "controller": !has("bare")});
+                let replicas = json!({"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": controller}}});
+                let preferred = has("replica").then(|| json!([{"weight": 1, "podAffinityTerm": replicas}]));
+                let requests = json!({"cpu": if has("large") { "3" } else { "0" }});
                 objects.pods.push(decode(json!({
-                    "metadata": {"namespace": "shop", "name": name, "uid": name, "ownerReferences": [owner]},
-                    "spec": {"containers": [], "nodeName": (!node.is_empty()).then_some(node), "volumes": volumes,
-                        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}}},
+                    "metadata": {"namespace": "shop", "name": name, "uid": name, "labels": {"app": controller},
+                        "ownerReferences": [owner]},
+                    "spec": {"containers": [{"name": "c", "resources": {"requests": requests}}],
+                        "nodeName": (!node.is_empty()).then_some(node), "volumes": volumes,
+                        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms,
+                            "preferredDuringSchedulingIgnoredDuringExecution": preferred}}},
                 })));
             }
             ["standby", claim, primary, standby, ..] => {

@@ -9,11 +9,13 @@ pub use groups::Groups;
 pub(crate) use placement::{Placement, is_cordoned};
 
 use crate::offsite::local_volume::{location, node_of};
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use crate::volume_move::is_managed;
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use kubus_api::standby::{Protection, VolumeStandby};
 use kubus_api::volume_operation::{MoveSpec, OperationType, VolumeOperation, VolumeOperationSpec};
 use kubus_client::HasMetadata;
 use kubus_proto::local_data::reaches;
+use kubus_proto::pod::is_finished;
 use std::collections::BTreeSet;
 
 /// What the plan is made from.
@@ -23,8 +25,10 @@ pub struct Objects {
     pub volumes: Vec<PersistentVolume>,
     pub standbys: Vec<VolumeStandby>,
     pub operations: Vec<VolumeOperation>,
-    /// At least those of the namespaces that have a claim on the drained nodes.
+    /// Those of the whole cluster, since any of them takes room.
     pub pods: Vec<Pod>,
+    /// For the affinity terms that select namespaces by label.
+    pub namespaces: Vec<Namespace>,
 }
 
 /// Claims that pods use together, and what becomes of them.
@@ -48,12 +52,18 @@ pub enum Route {
 }
 
 /// Why claims cannot leave their node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Hindrance {
     #[error("the cluster has no other node")]
     OnlyNode,
-    #[error("no other node is ready, uncordoned and suitable for the volume and its pods")]
+    #[error("no other node is ready, uncordoned and suitable for the volume")]
     NoSuitableNode,
+    /// The nodes, each with the scheduler's reason.
+    #[error("its pods could not run on {}", kubus_host::summary(.0))]
+    PodsRefused(Vec<String>),
+    /// They would stay together after the drain, since nothing moves a claim back.
+    #[error("every suitable node is near another replica, which its pods ask to be apart from")]
+    BesideReplica,
     #[error("Kubus moves only the volumes of kubus.io/local-path")]
     ForeignVolume,
 }
@@ -105,6 +115,17 @@ impl Objects {
 
     /// Plans the claims of the pods that `leave`. With `target`, all go there.
     pub fn plan(&self, nodes: &[String], leaves: impl Fn(&Pod) -> bool, target: Option<&str>) -> Vec<Group> {
+        self.plan_with(&mut Placement::new(self, nodes), leaves, target)
+    }
+
+    /// The same for the nodes that leave `placement`, which then counts the groups on their targets.
+    pub(crate) fn plan_with(
+        &self,
+        placement: &mut Placement<'_>,
+        leaves: impl Fn(&Pod) -> bool,
+        target: Option<&str>,
+    ) -> Vec<Group> {
+        let nodes = placement.leaving;
         let tied: BTreeSet<(&str, &str)> = self.volumes_tied_to(nodes).filter_map(claim_of).collect();
         let mut groups = Groups::default();
         for pod in self.pods.iter().filter(|pod| leaves(pod)) {
@@ -125,12 +146,19 @@ impl Objects {
         for (operation, _) in &moves {
             groups.join(operation.namespace(), operation.spec.claims.iter().map(String::as_str));
         }
-        let mut placement = Placement::new(self, nodes);
-        let mut planned = Vec::new();
+        let mut with_pods = Vec::new();
         for (namespace, claims) in groups.0 {
             let uses = |pod: &&Pod| pod.namespace() == namespace && claims_of(pod).any(|claim| claims.contains(claim));
             let pods: Vec<&Pod> = self.pods.iter().filter(uses).collect();
-            let leaving: Vec<&Pod> = pods.iter().copied().filter(|pod| leaves(pod)).collect();
+            // Only these get a successor.
+            let leaving: Vec<&Pod> =
+                pods.iter().copied().filter(|pod| leaves(pod) && is_managed(pod) && !is_finished(pod)).collect();
+            // Before the first group is assigned elsewhere.
+            let unwanted_replicas = placement.unwanted_replicas(&leaving);
+            with_pods.push((namespace, claims, pods, leaving, unwanted_replicas));
+        }
+        let mut planned = Vec::new();
+        for (namespace, claims, pods, leaving, unwanted_replicas) in with_pods {
             let volumes: Vec<_> = claims.iter().filter_map(|claim| self.volume(namespace, claim)).collect();
             let begun = moves.iter().find(|(operation, _)| {
                 operation.namespace() == namespace
@@ -141,8 +169,12 @@ impl Objects {
                 _ if volumes.iter().any(|volume| location(volume).is_none()) && self.nodes.len() > nodes.len() => {
                     Route::Stay(Hindrance::ForeignVolume)
                 }
-                (None, Some(target)) => Route::Move(target.to_owned()),
-                (None, None) => self.route(&placement, nodes, &volumes, &leaving),
+                (None, Some(target)) => match refusal(placement, target, &leaving) {
+                    Some(refusal) => Route::Stay(Hindrance::PodsRefused(vec![refusal])),
+                    None => Route::Move(target.to_owned()),
+                },
+                (None, None) if self.nodes.len() <= nodes.len() => Route::Stay(Hindrance::OnlyNode),
+                (None, None) => self.route(placement, &volumes, &leaving, unwanted_replicas),
             };
             if let Some(target) = route.target() {
                 placement.assign(target, &volumes, &leaving);
@@ -157,33 +189,48 @@ impl Objects {
         planned
     }
 
+    /// `unwanted_replicas` is the number that the pods have near them now. A drain does not raise it.
     fn route(
         &self,
         placement: &Placement<'_>,
-        nodes: &[String],
         volumes: &[&PersistentVolume],
         pods: &[&Pod],
+        unwanted_replicas: u32,
     ) -> Route {
-        if self.nodes.len() <= nodes.len() {
-            return Route::Stay(Hindrance::OnlyNode);
-        }
         let suits = |node: &&str| placement.suits(node, volumes, pods);
         // An interrupted move may have taken some of them already.
         let mut arrivals = volumes.iter().flat_map(|volume| self.nodes.iter().filter(|node| reaches(volume, node)));
         if let Some(node) = arrivals.find(|node| suits(&node.name())) {
             return Route::Move(node.name().to_owned());
         }
+        let Some(best) = placement.choose(volumes, pods) else {
+            let refusals: Vec<String> =
+                placement.holders(volumes).filter_map(|node| refusal(placement, node.name(), pods)).collect();
+            return Route::Stay(if refusals.is_empty() {
+                Hindrance::NoSuitableNode
+            } else {
+                Hindrance::PodsRefused(refusals)
+            });
+        };
+        let drawbacks = |node: &str| placement.judge(node, volumes, pods).unwrap_or_default();
+        if drawbacks(best).unwanted_replicas > unwanted_replicas {
+            return Route::Stay(Hindrance::BesideReplica);
+        }
         let is_own = |standby: &&VolumeStandby| volumes.iter().any(|volume| volume.name() == standby.name());
         let standbys: Vec<&VolumeStandby> = self.standbys.iter().filter(is_own).collect();
-        if let Some(node) = standbys.iter().map(|standby| standby.spec.standby.as_str()).find(suits) {
-            let mut there = standbys.iter().filter(|standby| standby.spec.standby == node);
-            let is_current = there.all(|standby| standby.protection() == Protection::Current);
-            return if is_current { Route::Move(node.to_owned()) } else { Route::AwaitStandby(node.to_owned()) };
-        }
-        placement
-            .choose(volumes, pods)
-            .map_or(Route::Stay(Hindrance::NoSuitableNode), |node| Route::Move(node.to_owned()))
+        let mut nodes = standbys.iter().map(|standby| standby.spec.standby.as_str());
+        let Some(node) = nodes.find(|node| suits(node) && drawbacks(node) <= drawbacks(best)) else {
+            return Route::Move(best.to_owned());
+        };
+        let mut there = standbys.iter().filter(|standby| standby.spec.standby == node);
+        let is_current = there.all(|standby| standby.protection() == Protection::Current);
+        if is_current { Route::Move(node.to_owned()) } else { Route::AwaitStandby(node.to_owned()) }
     }
+}
+
+/// The node's name and the scheduler's reason, if the pods could not run there.
+fn refusal(placement: &Placement<'_>, node: &str, pods: &[&Pod]) -> Option<String> {
+    placement.judge(node, &[], pods).err().map(|refusal| format!("{node} ({refusal})"))
 }
 
 /// Whether the operation is still on its way to changing something.
@@ -226,6 +273,17 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use super::fixture::objects;
+    use super::{Objects, Placement};
+    use kubus_why::forecast::POD_CONSTRAINTS;
+    use serde_json::json;
+
+    /// The plan for a drain of the node `a`.
+    fn routes(words: &str, target: Option<&str>) -> String {
+        let groups = objects(words).plan(&["a".to_owned()], |_| true, target);
+        let routes: Vec<_> =
+            groups.iter().map(|group| format!("{} {:?}", group.claims.join(","), group.route)).collect();
+        routes.join("; ").replace('"', "")
+    }
 
     #[test]
     fn drained_claims_go_to_their_standby_or_to_a_suitable_node() {
@@ -244,13 +302,51 @@ mod tests {
             ("node:a node:b:down node:c claim:x:a standby:x:a:b:current pod:db:a:x", "x Move(c)"),
             ("node:a node:b node:c claim:x:a claim:y:b pod:db::x,y", "x,y Move(b)"),
             ("node:a node:b node:c claim:x:a pod:one:a:x:apart pod:two:c::apart", "x Move(b)"),
-            ("node:a node:b claim:x:a pod:one:a:x:apart pod:two:b::apart", "x Stay(NoSuitableNode)"),
+            (
+                "node:a node:b claim:x:a pod:one:a:x:apart pod:two:b::apart",
+                "x Stay(PodsRefused([b (node(s) didn't match pod anti-affinity rules)]))",
+            ),
             ("node:a node:b node:c claim:x:a move:x:b", "x UnderWay(b)"),
         ] {
-            let groups = objects(words).plan(&["a".to_owned()], |_| true, None);
-            let routes: Vec<_> =
-                groups.iter().map(|group| format!("{} {:?}", group.claims.join(","), group.route)).collect();
-            assert_eq!(routes.join("; ").replace('"', ""), expected, "{words}");
+            assert_eq!(routes(words, None), expected, "{words}");
         }
+    }
+
+    #[test]
+    fn drained_claims_go_only_where_their_pods_have_room() {
+        let no_room = "Stay(PodsRefused([b (Insufficient cpu)]))";
+        let beside_neighbour = "node:a node:b node:c claim:x:a standby:x:a:b pod:db:a:x:large pod:other:b::large";
+        assert_eq!(routes(beside_neighbour, None), "x Move(c)");
+        assert_eq!(routes(beside_neighbour, Some("b")), format!("x {no_room}"));
+        let two = "node:a node:b claim:x:a claim:y:a pod:one:a:x:large pod:two:a:y:large";
+        assert_eq!(routes(two, None), format!("x Move(b); y {no_room}"));
+    }
+
+    #[test]
+    fn drain_puts_no_more_replicas_together_than_there_were() {
+        for (words, target, expected) in [
+            ("node:c standby:x:a:b pod:one:a:x:replica pod:two:b::replica", None, "x Move(c)"),
+            ("node:c standby:x:a:b pod:one:a:x:sibling pod:two:b::sibling", None, "x Move(c)"),
+            ("pod:one:a:x:replica pod:two:b::replica", None, "x Stay(BesideReplica)"),
+            ("pod:one:a:x:replica pod:two:b::replica", Some("b"), "x Move(b)"),
+            ("pod:one:a:x:sibling pod:two:b::sibling", None, "x Move(b)"),
+            ("claim:y:a pod:one:a:x:replica pod:two:a:y:replica", None, "x Move(b); y Move(b)"),
+        ] {
+            assert_eq!(routes(&format!("node:a node:b claim:x:a {words}"), target), expected, "{words}");
+        }
+    }
+
+    #[test]
+    fn claim_without_pods_keeps_to_the_selector_that_its_standby_remembers() {
+        let mut objects = objects("node:a:down node:b node:c claim:x:a standby:x:a:");
+        objects.nodes[1].metadata.labels.get_or_insert_default().insert("site".to_owned(), "office".to_owned());
+        let lost = ["a".to_owned()];
+        let choice =
+            |objects: &Objects| Placement::new(objects, &lost).choose(&[&objects.volumes[0]], &[]).map(str::to_owned);
+        assert_eq!(choice(&objects).as_deref(), Some("c"));
+        let spec = json!({"containers": [], "nodeSelector": {"site": "office"}});
+        let remembered = json!([{"metadata": {"name": "db", "uid": "db"}, "spec": spec}]).to_string();
+        objects.standbys[0].metadata.annotations = Some([(POD_CONSTRAINTS.to_owned(), remembered)].into());
+        assert_eq!(choice(&objects).as_deref(), Some("b"));
     }
 }

@@ -5,7 +5,7 @@ use crate::runner::Job;
 use anyhow::{Context, ensure};
 use jiff::Timestamp;
 use k8s_openapi::api::authorization::v1::SubjectAccessReview;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod};
 use kubus_api::host_operation::{FINALIZER, HostOperation, HostOperationStatus};
 use kubus_api::standby::VolumeStandby;
 use kubus_api::volume_operation::VolumeOperation;
@@ -165,7 +165,7 @@ impl<'a> Run<'a> {
         Ok(pods)
     }
 
-    /// Everything but the pods. In this order, a volume is read after the operation that has changed it.
+    /// Everything but the pods and namespaces. In this order, a volume is read after the operation that has changed it.
     pub fn read_objects(&self) -> anyhow::Result<Objects> {
         let admin = &self.job.admin;
         Ok(Objects {
@@ -173,8 +173,16 @@ impl<'a> Run<'a> {
             volumes: admin.all::<PersistentVolume>().list()?,
             standbys: admin.all::<VolumeStandby>().list()?,
             nodes: admin.all::<Node>().list()?,
-            pods: Vec::new(),
+            ..Objects::default()
         })
+    }
+
+    /// The same with all that the scheduler's filters need.
+    pub fn read_objects_with_pods(&self) -> anyhow::Result<Objects> {
+        let mut objects = self.read_objects()?;
+        objects.pods = self.job.admin.all::<Pod>().list()?;
+        objects.namespaces = self.job.admin.all::<Namespace>().list()?;
+        Ok(objects)
     }
 
     pub fn pods_in(&self, namespaces: BTreeSet<&str>) -> anyhow::Result<Vec<Pod>> {

@@ -1,17 +1,18 @@
 //! Whether volumes can move to a node, and whether their pods can follow.
 
+use crate::evacuation::{Objects, Placement};
 use crate::offsite::local_volume::node_of;
 use crate::offsite::survey::{LocalVolume, NodeFacts, Presence, Survey, directory_of};
 use anyhow::{Context, bail, ensure};
-use k8s_openapi::api::core::v1::{Node, Pod, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kubus_api::standby::VolumeStandby;
 use kubus_client::HasMetadata;
 use kubus_client::api::collection_path;
 use kubus_host::{Admin, Host, summary};
-use kubus_proto::node_affinity::NodeAffinity;
+use kubus_proto::pod::is_finished;
 use kubus_proto::quantity::Quantity;
 use kubus_proto::sized_volumes::{Capacity, EXPAND_TO, FORMAT, Format, supports_thin};
-use kubus_proto::toleration::{Taint, Toleration, tolerated};
 use serde::Deserialize;
 use std::path::PathBuf;
 
@@ -60,25 +61,25 @@ impl<'a> Target<'a> {
     }
 }
 
-/// Why the scheduler would not put a pod like this on `node`, as far as the two objects show.
-pub fn obstacle(pod: &Pod, node: &Node) -> Option<String> {
-    let spec = pod.spec.as_ref()?;
-    let labels = node.metadata.labels.clone().unwrap_or_default();
-    if !NodeAffinity::read(spec).allows(node.metadata.name.as_deref()?, &labels) {
-        return Some("its node selector or affinity excludes the node".to_owned());
-    }
-    let tolerations: Vec<Toleration> = spec.tolerations.iter().flatten().filter_map(Toleration::read).collect();
-    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten()).filter_map(Taint::read);
-    let taint = taints.find(|taint| taint.effect.forbids() && !tolerated(&tolerations, taint))?;
-    Some(format!("it does not tolerate the node's taint {}", taint.key))
+/// What a [`Placement`] needs, except for the standbys.
+fn read_cluster(admin: &Admin) -> anyhow::Result<Objects> {
+    Ok(Objects {
+        nodes: admin.all::<Node>().list()?,
+        volumes: admin.all::<PersistentVolume>().list()?,
+        pods: admin.all::<Pod>().list()?,
+        namespaces: admin.all::<Namespace>().list()?,
+        ..Objects::default()
+    })
 }
 
 /// The node for a volume whose own is lost: that of its pods' other volumes, or else the one with the most room.
 pub fn choose_target<'a>(admin: &Admin, survey: &'a Survey, volume: &LocalVolume) -> anyhow::Result<Target<'a>> {
-    let mut pods = admin.namespaced::<Pod>(volume.claim_key().0).list()?;
-    pods.retain(|pod| volume.is_used_by(pod));
+    let mut objects = read_cluster(admin)?;
+    objects.standbys.extend(admin.all::<VolumeStandby>().get_opt(volume.name())?);
+    let placement = Placement::new(&objects, std::slice::from_ref(&volume.node));
+    let pods: Vec<&Pod> = objects.pods.iter().filter(|pod| volume.is_used_by(pod)).collect();
     let fits = |target: &Target<'_>| {
-        target.check(volume).is_ok() && pods.iter().all(|pod| obstacle(pod, &target.object).is_none())
+        target.check(volume).is_ok() && placement.judge(target.name, &[&volume.decoded], &pods).is_ok()
     };
     let rank = |target: &Target<'_>| {
         let has_neighbour = survey.volumes_of(target.name).any(|other| pods.iter().any(|pod| other.is_used_by(pod)));
@@ -188,9 +189,8 @@ impl Group<'_> {
         format!("{} {verb} from {source} to {}; {effect}", claims(&self.volumes), target.name)
     }
 
-    /// Refuses a move that would fail, or after which a pod could not run.
+    /// Refuses a move that would fail, or that would lose a pod or its data.
     pub fn check(&self, survey: &Survey, target: &Target<'_>, deletes_unmanaged_pods: bool) -> anyhow::Result<()> {
-        let node = target.name;
         self.volumes.iter().try_for_each(|volume| check_volume(survey, volume, target))?;
         for pod in &self.pods {
             let name = full_name(pod);
@@ -202,11 +202,6 @@ impl Group<'_> {
                 !self.volumes.iter().any(|volume| volume.is_ephemeral_of(pod)),
                 "an ephemeral volume of the pod {name} would be deleted with it, so it cannot move"
             );
-            if is_managed(pod)
-                && let Some(obstacle) = obstacle(pod, &target.object)
-            {
-                bail!("the pod {name} could not run on {node}: {obstacle}");
-            }
         }
         Ok(())
     }
@@ -257,13 +252,18 @@ fn pinned_node<'a>(pod: &'a Pod, workload: Option<&'a Workload>) -> Option<&'a s
     spec.as_ref()?.node_name.as_deref().filter(|node| !node.is_empty())
 }
 
-/// Refuses a move after which a pod that waits for a node could not get one.
-pub fn check_waiting_pods(admin: &Admin, volume: &LocalVolume, target: &Target<'_>) -> anyhow::Result<()> {
-    let pods = admin.namespaced::<Pod>(volume.claim_key().0).list()?;
-    for pod in pods.iter().filter(|pod| node_of(pod).is_none() && volume.is_used_by(pod)) {
-        if let Some(obstacle) = obstacle(pod, &target.object) {
-            bail!("the pod {} could not run on {}: {obstacle}", full_name(pod), target.name);
-        }
+/// Refuses a move after which the scheduler would leave a successor of the volumes' pods, or a waiting pod, Pending.
+pub fn check_scheduling(admin: &Admin, volumes: &[&LocalVolume], target: &str) -> anyhow::Result<()> {
+    let objects = read_cluster(admin)?;
+    let follows = |pod: &&Pod| {
+        !is_finished(pod)
+            && (is_managed(pod) || node_of(pod).is_none())
+            && volumes.iter().any(|volume| volume.is_used_by(pod))
+    };
+    let pods: Vec<&Pod> = objects.pods.iter().filter(follows).collect();
+    if let Err(refusal) = Placement::new(&objects, &[]).judge(target, &[], &pods) {
+        let names: Vec<String> = pods.into_iter().map(full_name).collect();
+        bail!("the pod {} could not run on {target}: {refusal}; see: kubus describe node {target}", summary(&names));
     }
     Ok(())
 }
@@ -291,7 +291,7 @@ fn check_volume(survey: &Survey, volume: &LocalVolume, target: &Target<'_>) -> a
 mod tests {
     use super::*;
     use kubus_client::stored;
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     #[test]
     fn a_node_name_pins_a_pod_only_if_its_controller_sets_it() {
@@ -305,17 +305,5 @@ mod tests {
         pod.metadata.managed_fields = stored::from_value(&managers).expect("managed fields");
         assert_eq!(pinned_node(&pod, None), Some("a"));
         assert_eq!(pinned_node(&pod, Some(&workload(""))), None);
-    }
-
-    #[test]
-    fn a_selector_or_a_taint_keeps_a_pod_from_following() {
-        let node = json!({"metadata": {"name": "b"}, "spec": {"taints": [{"key": "gpu", "effect": "NoSchedule"}]}});
-        let node: Node = stored::from_value(&node).expect("a node");
-        let found = |spec: Value| {
-            obstacle(&stored::from_value(&json!({"spec": spec})).expect("a pod"), &node).unwrap_or_default()
-        };
-        assert!(found(json!({"nodeSelector": {"disk": "ssd"}})).contains("selector"));
-        assert!(found(json!({})).contains("gpu"));
-        assert_eq!(found(json!({"tolerations": [{"operator": "Exists"}]})), "");
     }
 }

@@ -13,7 +13,7 @@ mod plan;
 mod pods;
 pub mod switchover;
 
-pub use checks::{capacity_bytes, choose_target, is_managed, obstacle};
+pub use checks::{capacity_bytes, choose_target, is_managed};
 pub use hold::repoint;
 pub use pods::evict;
 
@@ -251,7 +251,7 @@ impl<'a> Mover<'a> {
             checks::group(admin, self.survey, volumes)?
         };
         group.check(self.survey, &target, self.spec.force)?;
-        volumes.iter().try_for_each(|volume| checks::check_waiting_pods(admin, volume, &target))?;
+        checks::check_scheduling(admin, volumes, target.name)?;
         group.pods.iter().try_for_each(|pod| checks::check_node_name(admin, pod, target.name))?;
         group.pods.iter().try_for_each(|pod| pods::evict(admin, pod, true))?;
         self.run.report(group.describe(&target, self.spec.convert))?;

@@ -132,29 +132,32 @@ async fn drain(args: &DrainArgs, node: &str, context: &Context) -> Result<Vec<Gr
     let (kept, leaving): (Vec<Group>, Vec<Group>) =
         claims::plan(args, node, &pods, context).await?.into_iter().partition(is_kept);
     let mut errors = Vec::new();
+    let mut others: Vec<&Value> = evicted.iter().collect();
     // A move evicts its pods with their own grace periods. With these flags, they have to be gone before it.
-    let stops_pods_first = args.disable_eviction || args.grace_period >= 0;
-    if stops_pods_first {
-        let staying: Vec<&Group> = leaving.iter().filter(|group| group.route.target().is_none()).collect();
-        errors = remove_all(args, &evicted, &staying, context).await;
+    if args.disable_eviction || args.grace_period >= 0 {
+        let is_moving = |pod: &&Value| leaving.iter().any(|group| group.route.target().is_some() && is_in(group, pod));
+        let moving;
+        (moving, others) = others.into_iter().partition(is_moving);
+        errors = remove_all(args, moving, context).await;
     }
     let (moved, failed) = claims::move_all(args, node, leaving, context).await;
-    if !stops_pods_first {
-        let staying: Vec<&Group> = failed.iter().map(|(group, _)| group).collect();
-        errors = remove_all(args, &evicted, &staying, context).await;
-    }
-    errors.extend(failed.into_iter().map(|(_, error)| error));
+    // The successors of the other pods could take the room that these have on only one node.
     for group in moved.iter().filter(|_| !args.dry_run.is_dry()) {
         errors.extend(claims::check_successors(group, context).await.err());
     }
+    // The pods of claims that stay could start nowhere else.
+    others.retain(|pod| !failed.iter().any(|(group, _)| is_in(group, pod)));
+    errors.extend(remove_all(args, others, context).await);
+    errors.extend(failed.into_iter().map(|(_, error)| error));
     CliError::all(errors).map(|()| kept)
 }
 
-/// Spares the pods of the `staying` claims, which could start nowhere else.
-async fn remove_all(args: &DrainArgs, pods: &[Value], staying: &[&Group], context: &Context) -> Vec<CliError> {
-    let can_leave =
-        |pod: &&Value| !staying.iter().any(|group| group.has_pod(pod["metadata"]["uid"].as_str().unwrap_or_default()));
-    let work = stream::iter(pods.iter().filter(can_leave)).map(|pod| remove(args, pod, context));
+fn is_in(group: &Group, pod: &Value) -> bool {
+    group.has_pod(pod["metadata"]["uid"].as_str().unwrap_or_default())
+}
+
+async fn remove_all(args: &DrainArgs, pods: Vec<&Value>, context: &Context) -> Vec<CliError> {
+    let work = stream::iter(pods).map(|pod| remove(args, pod, context));
     let ended: Vec<Result<()>> = work.buffer_unordered(EVICTIONS_AT_ONCE).collect().await;
     ended.into_iter().filter_map(Result::err).collect()
 }

@@ -75,7 +75,7 @@ fn make_plan(run: &Run<'_>, name: &str) -> anyhow::Result<()> {
     let spec = run.operation().spec;
     run.progress("Asking the hosts")?;
     let survey = copies::survey(admin)?;
-    let mut objects = run.read_objects()?;
+    let objects = run.read_objects_with_pods()?;
     let mut earlier = admin.all::<HostOperation>().list()?;
     earlier.retain(|other| other.spec.hosts == spec.hosts && !other.spec.dry_run && other.status.lost.is_some());
     let evidence = Evidence {
@@ -92,8 +92,6 @@ fn make_plan(run: &Run<'_>, name: &str) -> anyhow::Result<()> {
     if let Some(id) = host.member {
         run.authorize("delete", &format!("{MEMBERS_PATH}/{id}"))?;
     }
-    let namespaces: BTreeSet<&str> = plan::volumes(&survey, &host.nodes).map(|volume| volume.claim_key().0).collect();
-    objects.pods = run.pods_in(namespaces)?;
     let inventory = std::cell::LazyCell::new(|| Inventory::read(admin));
     let planned = plan::claims(&survey, &objects, &host.nodes, |volume| inventory.offers(&survey, volume));
     let mut bare_pods = run.pods_on(&host.nodes)?;

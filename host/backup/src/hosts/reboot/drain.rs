@@ -4,7 +4,7 @@ use super::super::POLL_INTERVAL;
 use super::super::run::Run;
 use super::plan::{self, Work, full_name};
 use super::{Deadline, check_work};
-use crate::evacuation::{Group, Objects, Route, claim_of};
+use crate::evacuation::{Group, Objects, Route};
 use crate::offsite::local_volume::node_of;
 use crate::volume_move::evict;
 use anyhow::bail;
@@ -12,27 +12,18 @@ use k8s_openapi::api::core::v1::Pod;
 use kubus_api::Phase;
 use kubus_api::host_operation::HostReboot;
 use kubus_api::volume_operation::VolumeOperation;
-use kubus_client::{HasMetadata, Unless};
+use kubus_client::Unless;
 use kubus_proto::Reason;
 use kubus_proto::pod::is_finished;
 
 /// How often the move of some claims may fail. Two moves can compete for one PodDisruptionBudget.
 const MOVE_ATTEMPTS: usize = 3;
 
-/// With the pods of the namespaces that have a pod or a claim on these nodes.
-pub fn read(run: &Run<'_>, nodes: &[String]) -> anyhow::Result<Objects> {
-    let mut objects = run.read_objects()?;
-    let own_pods = run.pods_on(nodes)?;
-    let of_claims = objects.volumes_tied_to(nodes).filter_map(claim_of).map(|(namespace, _)| namespace);
-    objects.pods = run.pods_in(own_pods.iter().map(Pod::namespace).chain(of_claims).collect())?;
-    Ok(objects)
-}
-
 /// Returns once only the pods that cannot move are left, and their budgets allow their end.
 pub fn execute(run: &Run<'_>, host: &HostReboot) -> anyhow::Result<()> {
     let mut deadline = Deadline::new(run, host);
     loop {
-        let objects = read(run, &host.nodes)?;
+        let objects = run.read_objects_with_pods()?;
         let work = plan::work(&objects, &host.nodes);
         check_work(run, host, &work)?;
         let awaited = advance(run, host, &objects, &work)?;
@@ -70,6 +61,10 @@ fn advance(run: &Run<'_>, host: &HostReboot, objects: &Objects, work: &Work<'_>)
             }
             Route::Stay(_) => {}
         }
+    }
+    // The successors of the other pods could take the room that these have on only one node.
+    if !awaited.is_empty() {
+        return Ok(awaited);
     }
     for pod in &work.evicted {
         let is_stopping = pod.metadata.deletion_timestamp.is_some()

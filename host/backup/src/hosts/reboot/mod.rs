@@ -105,7 +105,7 @@ fn make_plan(run: &Run<'_>) -> anyhow::Result<()> {
             continue;
         }
         check_service(admin, host)?;
-        let objects = drain::read(run, host.nodes())?;
+        let objects = run.read_objects_with_pods()?;
         let entry = entry(host, &objects);
         let work = plan::work(&objects, &entry.nodes);
         let down = plan::downtime(&entry, control_planes, &work);
@@ -181,7 +181,7 @@ fn wait_until_safe(run: &Run<'_>, host: &HostReboot) -> anyhow::Result<()> {
 
 fn begin(run: &Run<'_>, mut host: HostReboot) -> anyhow::Result<()> {
     wait_until_safe(run, &host)?;
-    let objects = drain::read(run, &host.nodes)?;
+    let objects = run.read_objects_with_pods()?;
     // A node that is not ready would never confirm the end of its pods.
     host.nodes.retain(|node| plan::is_node_ready(&objects, node));
     let work = plan::work(&objects, &host.nodes);

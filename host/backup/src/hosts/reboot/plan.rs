@@ -33,11 +33,11 @@ pub fn full_name(pod: &Pod) -> String {
 }
 
 pub fn work<'a>(objects: &'a Objects, nodes: &'a [String]) -> Work<'a> {
-    let placement = Placement::new(objects, nodes);
+    let mut placement = Placement::new(objects, nodes);
     let is_movable = |pod: &Pod| !is_finished(pod) && !is_node_bound(pod);
     let is_here = |pod: &Pod| node_of(pod).is_some_and(|node| nodes.iter().any(|name| name == node));
     let mut work = Work { has_refuge: placement.open_nodes().next().is_some(), ..Work::default() };
-    work.groups = objects.plan(nodes, |pod| is_movable(pod) && is_managed(pod), None);
+    work.groups = objects.plan_with(&mut placement, |pod| is_movable(pod) && is_managed(pod), None);
     // A move would delete a pod that nothing creates again.
     let is_pinned =
         |group: &Group| group.pods.iter().any(|pod| !is_finished(pod) && (!is_managed(pod) || is_node_bound(pod)));
@@ -51,7 +51,7 @@ pub fn work<'a>(objects: &'a Objects, nodes: &'a [String]) -> Work<'a> {
             }
             Some(group) if is_pinned(group) => format!("it shares {} with a pod that cannot move", group.title()),
             Some(_) => continue,
-            None if placement.open_nodes().any(|node| placement.admits(node, pod)) => {
+            None if placement.place(pod) => {
                 work.evicted.push(pod);
                 continue;
             }
@@ -201,6 +201,7 @@ mod tests {
             ("+", "pod:web:a:", &["the API", "shop/web, because no other node takes"]),
             ("+++", "node:b pod:tool:a::bare", &["shop/tool, because no controller"]),
             ("+++", "node:b pod:one:a::apart pod:two:b::apart", &["shop/one, because no other node suits"]),
+            ("+++", "node:b claim:x:a pod:web:a::large pod:db:a:x:large", &["shop/web, because no other node suits"]),
             ("+++", "node:b claim:x:a:foreign pod:db:a:x", &["shop/db, because shop/x cannot move"]),
             ("+++", "node:b claim:x:a pod:db:a:x pod:tool:a:x:bare", &["shop/db, because it shares", "shop/tool"]),
         ] {

@@ -64,15 +64,19 @@ pub(super) async fn plan(args: &DrainArgs, node: &str, evicted: &[Pod], context:
         }
         read => read?,
     };
-    let namespaces: BTreeSet<String> =
-        objects.volumes_tied_to(&nodes).filter_map(claim_of).map(|(namespace, _)| namespace.to_owned()).collect();
-    for namespace in &namespaces {
-        objects.pods.extend(list::<Pod>(namespace, context).await?);
+    let has_claims = objects.volumes_tied_to(&nodes).any(|volume| claim_of(volume).is_some());
+    if has_claims {
+        objects.pods = list("", context).await?;
+        // Few pods select namespaces by label, and each move runs the filters again with them.
+        objects.namespaces = match list("", context).await {
+            Err(error) if error.is(Reason::Forbidden) => Vec::new(),
+            listed => listed?,
+        };
     }
     if !objects.volumes.is_empty() && !args.keep_volumes {
         objects.operations = list_own("the moves of an earlier drain are not followed", context).await?;
     }
-    if !namespaces.is_empty() && !args.keep_volumes && args.move_volumes_to.is_none() {
+    if has_claims && !args.keep_volumes && args.move_volumes_to.is_none() {
         objects.standbys = list_own("claims are copied instead of switched to their standbys", context).await?;
     }
     let selector = Selector::parse(args.pod_selector.as_deref().unwrap_or_default());
@@ -124,6 +128,12 @@ pub(super) fn titles(groups: &[Group]) -> String {
 
 /// The error for claims that keep their pods on the node.
 fn stranded(group: &Group, node: &str, cause: &str) -> CliError {
+    if group.route == Route::Stay(Hindrance::BesideReplica) {
+        return CliError::message(format!(
+            "the claim {} cannot leave {node}: {cause}. {KEEP_REMEDY}; --move-volumes-to NODE puts the replicas together",
+            group.title()
+        ));
+    }
     let names = group.claims.join(" ");
     CliError::message(format!(
         "the claim {} cannot leave {node}: {cause}. Once a node suits it, run this again, or `kubus volume move \
@@ -250,7 +260,7 @@ async fn protected_pod<'a>(group: &'a Group, context: &Context) -> Option<&'a Po
     None
 }
 
-/// Fails if a successor of the moved pods finds no place beside its claims, for example for lack of memory.
+/// Fails if a successor of the moved pods finds no place beside its claims, because another pod has taken its room.
 pub(super) async fn check_successors(group: &Group, context: &Context) -> Result<()> {
     if !group.pods.iter().any(|pod| has_controller(pod) && !is_finished(pod)) {
         return Ok(());
