@@ -281,6 +281,10 @@ fn check_volume(survey: &Survey, volume: &LocalVolume, target: &Target<'_>) -> a
         }
     }
     ensure!(
+        survey.standbys.get(volume.name()).is_none_or(|standby| standby.newer_round().is_none()),
+        "{claim} has older data on {source} than its standby has; first choose a copy, with the command from: kubus why"
+    );
+    ensure!(
         volume.annotation(EXPAND_TO).is_none(),
         "{claim} is being expanded; wait for that, or lower its request again"
     );
