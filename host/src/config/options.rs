@@ -4,6 +4,7 @@ use super::HostConfig;
 use super::field::Field;
 use super::file::{ConfigFile, Reader};
 use super::flags::{Flags, Selection};
+use crate::Runtime;
 use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
 use std::net::IpAddr;
@@ -185,14 +186,14 @@ impl UpOptions {
             has_joined || (file.token.is_none() && !file.no_node),
             "the configuration file is for a host that joins a cluster; run: kubus join --config FILE"
         );
-        // A copy's workloads would act beside the original's, on the same databases and queues.
-        ensure!(
-            self.restore.is_none() || self.replace || self.drill,
-            "--restore: pass --replace if the original cluster is gone, or --drill for a copy that reaches nothing outside itself"
-        );
         let has_input =
             self.flags.config.given().next().is_some() || self.config_file.is_some() || self.restore.is_some();
         let request = Request::new(*self.flags.config, &file, self.supervise, self.stage)?;
+        // A copy's workloads would act beside the original's, on the same databases and queues. Simulated nodes run none.
+        ensure!(
+            self.restore.is_none() || self.replace || self.drill || request.config.runtime == Some(Runtime::Sim),
+            "--restore: pass --replace if the original cluster is gone, or --drill for a copy that reaches nothing outside itself"
+        );
         ensure!(!(request.supervise && self.rotate_encryption_key), "--rotate-encryption-key conflicts with supervise");
         Ok(Request {
             file: self.config_name.or(self.config_file).map(std::path::absolute).transpose()?,
