@@ -201,6 +201,9 @@ fn obstacle(view: &View, claim: Claim, standby: &VolumeStandby) -> Option<Findin
             let summary = if is_unsuitable {
                 let node = Name(&standby.spec.standby);
                 phrase!("has a standby on {}, which has no room for it or could not run its pods", node)
+            } else if !standby.spec.standby.is_empty() {
+                let node = Name(&standby.spec.standby);
+                phrase!("has a standby on {}, but its pod could not follow: {}", node, obstacle.explanation())
             } else {
                 phrase!("has no standby: {}", obstacle.explanation())
             };
