@@ -4,6 +4,7 @@ mod automatic;
 mod host_commands;
 mod manual;
 mod overwriting;
+mod rollback;
 
 use anyhow::ensure;
 use jiff::Timestamp;
