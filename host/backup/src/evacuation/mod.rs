@@ -66,6 +66,8 @@ pub enum Hindrance {
     BesideReplica,
     #[error("Kubus moves only the volumes of kubus.io/local-path")]
     ForeignVolume,
+    #[error("its standby has newer data; first choose a copy, with the command from `kubus status`")]
+    OlderThanStandby,
 }
 
 /// The namespace and the name of a bound volume's claim.
@@ -164,8 +166,12 @@ impl Objects {
                 operation.namespace() == namespace
                     && operation.spec.claims.iter().any(|claim| claims.contains(&**claim))
             });
+            let is_outdated = |standby: &VolumeStandby| {
+                standby.newer_round().is_some() && volumes.iter().any(|volume| volume.name() == standby.name())
+            };
             let route = match (begun, target) {
                 (Some((_, to)), _) => Route::UnderWay((*to).to_owned()),
+                _ if self.standbys.iter().any(is_outdated) => Route::Stay(Hindrance::OlderThanStandby),
                 _ if volumes.iter().any(|volume| location(volume).is_none()) && self.nodes.len() > nodes.len() => {
                     Route::Stay(Hindrance::ForeignVolume)
                 }
