@@ -118,6 +118,19 @@ fn a_claim_overrides_its_class_and_a_declined_standby_waits_for_its_node() {
 }
 
 #[test]
+fn standby_with_newer_data_is_declined_only_after_a_copy_is_chosen() {
+    let mut cluster = cluster();
+    report(&mut cluster, "standby", json!({"hasCopy": true}));
+    report(&mut cluster, "primary", json!({"newerRound": {"id": "r", "time": "2030-01-01T00:00:00Z"}}));
+    set_failover(&mut cluster, "data", "none");
+    let held = standby(&cluster, "data").expect("an object");
+    assert_eq!((held.spec.failover, held.spec.standby.as_str()), (Failover::Manual, "n2"));
+    cluster.patch(row(), "", held.name(), json!({"spec": {"abandonedRound": "r"}}));
+    cluster.settle();
+    assert_eq!(standby(&cluster, "data").expect("an object").spec.standby, "");
+}
+
+#[test]
 fn automatic_failover_that_cannot_work_is_reported_and_stays_manual() {
     let mut cluster = cluster();
     set_failover(&mut cluster, "data", "automatic");

@@ -207,20 +207,24 @@ impl Planner<'_> {
     /// Chooses the standby and the kind of failover. The primary is up, so it will acknowledge a new epoch.
     fn assign(&self, spec: &mut VolumeStandbySpec) {
         let group = self.group;
-        let standby = match group.failover {
+        let is_irreplaceable = self.is_irreplaceable(spec);
+        // Declining a standby is no choice of the primary's older data, so it waits for that choice.
+        let failover =
+            if is_irreplaceable && group.failover == Failover::None { spec.failover } else { group.failover };
+        let standby = match failover {
             Failover::None => None,
-            _ if self.is_irreplaceable(spec) => Some(spec.standby.clone()),
+            _ if is_irreplaceable => Some(spec.standby.clone()),
             _ => self.choose_standby(spec),
         };
         let lacks_node = match standby.as_ref().and_then(|node| group.nodes.get(node)) {
-            Some(node) => !node.is_suitable && group.failover == Failover::Automatic,
-            None => group.failover != Failover::None,
+            Some(node) => !node.is_suitable && failover == Failover::Automatic,
+            None => failover != Failover::None,
         };
         spec.obstacle = if lacks_node { Some(Obstacle::NoSuitableNode) } else { group.obstacle };
         let standby = standby.unwrap_or_default();
-        if (&standby, group.failover) != (&spec.standby, spec.failover) || spec.epoch == 0 {
+        if (&standby, failover) != (&spec.standby, spec.failover) || spec.epoch == 0 {
             spec.standby = standby;
-            spec.failover = group.failover;
+            spec.failover = failover;
             spec.epoch += 1;
         }
     }
