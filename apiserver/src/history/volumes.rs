@@ -292,16 +292,16 @@ fn kept_on(node: &Value, name: &str) -> Option<Value> {
     listing.into_iter().find(|(uid, entry)| entry["volume"] == name && !is_purged(uid)).map(|(_, entry)| entry)
 }
 
-/// The patch for a deleted volume whose node has lost it, and whose former standby keeps it.
+/// The patch for a deleted volume whose node has lost it or has older data, and whose former standby keeps it.
 fn relocation_to_standby(volume: &Value, exists: bool, state: &State) -> Option<Value> {
     let name = name_of(volume);
     let host = (persistent_volume::ROW.scope)(volume);
     let own = stored(state, &Key::new(node::ROW.resource_key(), "", host.as_str()));
     // While the volume exists, its node may have yet to list it.
-    if own.is_some_and(|node| exists || !is_deleted_with_claim(volume) || kept_on(&node, name).is_some()) {
-        return None;
-    }
-    let keeper = all(state, &node::ROW.resource_key()).into_iter().find(|node| kept_on(node, name).is_some())?;
+    let is_on_own_node =
+        own.is_some_and(|node| exists || !is_deleted_with_claim(volume) || kept_on(&node, name).is_some());
+    let is_better = |node: &Value| kept_on(node, name).is_some_and(|entry| !is_on_own_node || entry["isNewer"] == true);
+    let keeper = all(state, &node::ROW.resource_key()).into_iter().find(is_better)?;
     let root = keeper["metadata"]["annotations"][LOCAL_DIRECTORY].as_str()?.trim_end_matches('/');
     let source = volume["spec"].get("local").unwrap_or(&volume["spec"]["hostPath"]);
     let directory = source["path"].as_str()?.rsplit('/').next()?;

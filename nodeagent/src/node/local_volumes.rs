@@ -360,8 +360,13 @@ pub(crate) fn deleted_data(directory: &Path, name: &str) -> Option<PathBuf> {
 }
 
 /// Moves the `replica` of a deleted claim to the deleted volumes in `directory`. Blocks.
-pub(crate) fn keep_replica(directory: &Path, object: &VolumeStandby, replica: &Path) -> std::io::Result<()> {
-    Deleted::new(directory).keep_replica(object, replica)
+pub(crate) fn keep_replica(
+    directory: &Path,
+    object: &VolumeStandby,
+    replica: &Path,
+    is_newer: bool,
+) -> std::io::Result<()> {
+    Deleted::new(directory).keep_replica(object, replica, is_newer)
 }
 
 /// Removes an annotation from this instance of a volume.

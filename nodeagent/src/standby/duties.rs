@@ -58,7 +58,12 @@ fn execute(shared: &Shared, name: String, duty: Duty, target: &Target, object: &
         Duty::KeepAside => shared.replicas.keep_aside(target),
         Duty::SetReplicaAside => shared.replicas.set_aside(target, true),
         Duty::KeepReplicaAsDeleted => {
-            shared.replicas.hand_over(target, |replica| local_volumes::keep_replica(&shared.root, object, replica))
+            let of_primary = object.primary_report().and_then(|report| report.lineage.as_ref());
+            let is_newer =
+                of_primary.is_some_and(|lineage| lineage.is_older_than(&shared.replicas.lineage(&target.directory)));
+            shared
+                .replicas
+                .hand_over(target, |replica| local_volumes::keep_replica(&shared.root, object, replica, is_newer))
         }
         Duty::DiscardReplica => shared.replicas.discard(&target.directory),
     };

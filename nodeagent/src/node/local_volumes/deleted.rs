@@ -109,6 +109,7 @@ impl Deleted {
             format: Format::from_volume(volume).map(|format| format.name().to_owned()),
             bytes: is_sized(volume).then(|| capacity_bytes(volume)),
             thin: is_thin(volume),
+            is_newer: false,
             data_time: None,
         };
         let entry = self.entry(volume.metadata.uid.as_deref().unwrap_or(&record.volume));
@@ -130,7 +131,7 @@ impl Deleted {
     }
 
     /// Moves the replica of a deleted claim here, as if this node had been its primary. It may be repeated.
-    pub fn keep_replica(&self, object: &VolumeStandby, replica: &Path) -> io::Result<()> {
+    pub fn keep_replica(&self, object: &VolumeStandby, replica: &Path, is_newer: bool) -> io::Result<()> {
         let spec = &object.spec;
         let record = Record {
             volume: object.name().to_owned(),
@@ -141,6 +142,7 @@ impl Deleted {
             format: Some(Format::Btrfs.name().to_owned()),
             bytes: Some(spec.bytes),
             thin: true,
+            is_newer,
             data_time: None,
         };
         let entry = self.entry(&format!("{}-{}", object.uid(), spec.epoch));

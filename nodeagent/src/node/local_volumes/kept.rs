@@ -31,6 +31,8 @@ pub struct Record {
     pub format: Option<String>,
     pub bytes: Option<u64>,
     pub thin: bool,
+    /// Whether it was a standby, and has newer data than the volume's own node keeps.
+    pub is_newer: bool,
     /// For an old copy, the time of its data if that is known.
     #[serde(skip)]
     pub data_time: Option<Timestamp>,
@@ -113,7 +115,7 @@ pub fn listing(kept: &[Kept], retention: Duration) -> Option<String> {
 }
 
 fn entry(kept: &Kept, retention: Duration) -> Value {
-    let Record { volume, namespace, claim, claim_uid, path, format, bytes, thin, data_time } = &kept.record;
+    let Record { volume, namespace, claim, claim_uid, path, format, bytes, thin, is_newer, data_time } = &kept.record;
     let until = kept.expires.then(|| format!("{:.0}", kept.expiry(retention)));
     if kept.kind != Kind::DeletedClaim {
         let mut entry = json!({"kind": kept.kind, "namespace": namespace, "claim": claim, "until": until});
@@ -133,6 +135,9 @@ fn entry(kept: &Kept, retention: Duration) -> Value {
     if format.is_some() {
         entry["format"] = json!(format);
         entry["bytes"] = json!(bytes);
+    }
+    if *is_newer {
+        entry["isNewer"] = json!(true);
     }
     if *thin {
         entry["thin"] = json!(true);
