@@ -271,9 +271,11 @@ fn announcement(old: &VolumeStandbySpec, new: &VolumeStandbySpec) -> Option<(Sev
             ));
         }
         let time = promotion.round.time;
-        let message = format!(
-            "{primary} has taken over from {from}, with the data of {time:.0}; later writes are only on {from}"
-        );
+        let mut message = format!("{primary} has taken over from {from}, with the data of {time:.0}");
+        // A node that was up has lost the data, or has older data.
+        if promotion.failure_time.is_some() {
+            message += &format!("; later writes are only on {from}");
+        }
         return Some((Severity::Warning, "FailedOver", message));
     }
     match (is_fencing(old), is_fencing(new)) {

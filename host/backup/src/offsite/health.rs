@@ -1,6 +1,7 @@
 //! What `kubus status` says about off-site backups, restores and lost volumes.
 
 use super::restore::namespace::Unfinished;
+use super::restore::standby::Promotable;
 use super::survey::{LocalVolume, Presence, Survey};
 use super::{Coverage, attempt, copies, run_file, volume_ledger};
 use jiff::{SignedDuration, Timestamp};
@@ -169,8 +170,21 @@ fn lost_volumes(admin: &Admin) -> anyhow::Result<Vec<String>> {
     };
     let has_no_copy = |volume: &&LocalVolume| copies::holders(&survey, volume).is_empty();
     let missing = survey.missing().filter(|volume| !unfinished.claims.contains(&volume.claim()));
-    let (lost, released): (Vec<_>, Vec<_>) =
-        missing.filter(is_lost).filter(has_no_copy).partition(|volume| volume.has_claim());
+    let mut on_standby = Vec::new();
+    let mut without_copy = Vec::new();
+    for volume in missing.filter(is_lost).filter(has_no_copy) {
+        let (namespace, name) = volume.claim_key();
+        match Promotable::find(&survey, volume) {
+            Some(Promotable { node, .. }) if volume.has_claim() => on_standby.push(format!(
+                "the data of {} is missing on {}, and its standby has a copy; run: \
+                 kubus volume adopt {name} -n {namespace} --node {node}",
+                volume.claim(),
+                volume.node
+            )),
+            _ => without_copy.push(volume),
+        }
+    }
+    let (lost, released): (Vec<_>, Vec<_>) = without_copy.into_iter().partition(|volume| volume.has_claim());
     let [lost, released] = [lost, released].map(|volumes| Vec::from_iter(volumes.into_iter().map(describe)));
     let released = (!released.is_empty()).then(|| {
         format!(
@@ -182,7 +196,8 @@ fn lost_volumes(admin: &Admin) -> anyhow::Result<Vec<String>> {
     let advice = "restore it with `kubus backup restore --claim NAMESPACE/NAME`, give it up with \
         `kubus volume start-empty`, or delete the claim";
     let lost = (!lost.is_empty()).then(|| format!("the data of these claims is missing: {}; {advice}", summary(&lost)));
-    Ok(lost.into_iter().chain(released).chain(unfinished.problems).chain(copies::problem(admin, &survey)?).collect())
+    let missing = on_standby.into_iter().chain(lost).chain(released);
+    Ok(missing.chain(unfinished.problems).chain(copies::problem(admin, &survey)?).collect())
 }
 
 #[cfg(test)]

@@ -37,8 +37,10 @@ pub fn recent_failover(view: &View, claim: Claim) -> Option<Finding> {
         return None;
     }
     let promotion = lossy_promotion(standby_of(view, claim)?)?;
-    let next =
-        format!("{}    # once {} is back", claim.reference().command_in_namespace("volume deleted"), promotion.from);
+    let mut next = claim.reference().command_in_namespace("volume deleted");
+    if promotion.failure_time.is_some() {
+        next += &format!("    # once {} is back", promotion.from);
+    }
     (view.age(Some(promotion.time)) < FAILOVER_NOTICE_S)
         .then(|| Finding::unhealthy(FAILED_OVER, loss(promotion)).next(next))
 }
@@ -51,13 +53,22 @@ fn lossy_promotion(standby: &VolumeStandby) -> Option<&Promotion> {
 fn loss(promotion: &Promotion) -> Phrase {
     let second = |time: Timestamp| Name(format!("{time:.0}"));
     let from = Name(&promotion.from);
+    // The node was up, and its data was missing or older.
+    let Some(failure_time) = promotion.failure_time else {
+        return phrase!(
+            "has used its standby instead of {} since {}, and has the data of {}",
+            from,
+            second(promotion.time),
+            second(promotion.round.time)
+        );
+    };
     phrase!(
         "was failed over from {} at {}, and lacks any writes after {}; {} had stopped responding by {}, and keeps them aside",
         from,
         second(promotion.time),
         second(promotion.round.time),
         from,
-        second(promotion.failure_time.unwrap_or(promotion.time))
+        second(failure_time)
     )
 }
 

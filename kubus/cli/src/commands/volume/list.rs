@@ -99,6 +99,7 @@ fn standby_cells(standby: Option<&VolumeStandby>, measured_s: Option<i64>, now: 
     let absent = || ["<none>", "none", "-"].map(str::to_owned);
     let Some(standby) = standby else { return absent() };
     let unsent = match (standby.protection(), measured_s) {
+        _ if standby.newer_round().is_some() => "<standby is newer>".to_owned(),
         (Protection::NoStandby, _) => return absent(),
         (Protection::Copying, _) => "all (copying)".to_owned(),
         (_, Some(seconds)) => human(seconds),
