@@ -99,6 +99,7 @@ fn make_plan(run: &Run<'_>, name: &str) -> anyhow::Result<()> {
     let bare_pods: Vec<String> = bare_pods.iter().map(|pod| format!("{}/{}", pod.namespace(), pod.name())).collect();
     let failure = host.nodes.iter().filter_map(|node| failure_time(objects.node(node)?)).min();
     let mut lines = words::plan(name, &host, &planned, failure, &bare_pods);
+    lines.extend(plan::irreplaceable_standbys(&survey, &host.nodes).map(words::lost_standby));
     host.claims = planned.into_iter().map(|planned| planned.claim).collect();
     // Promotions are quick, and must not wait for the others.
     host.claims.sort_by_key(|claim| claim.source.kind != SourceKind::Standby);

@@ -6,6 +6,7 @@ use crate::offsite::restore::standby::Promotable;
 use crate::offsite::survey::{LocalVolume, Survey};
 use k8s_openapi::api::core::v1::Pod;
 use kubus_api::host_operation::{LostClaim, Source, SourceKind};
+use kubus_api::standby::{Protection, VolumeStandby};
 use kubus_proto::pod::is_finished;
 use std::collections::BTreeMap;
 
@@ -21,6 +22,15 @@ pub struct Planned {
 /// The bound volumes on these nodes. A released one has no pod that waits for it.
 pub fn volumes<'a>(survey: &'a Survey, nodes: &'a [String]) -> impl Iterator<Item = &'a LocalVolume> {
     survey.volumes.iter().filter(|volume| nodes.contains(&volume.node) && volume.has_claim())
+}
+
+/// The standbys on these nodes that have data which their primary has lost.
+pub fn irreplaceable_standbys<'a>(survey: &'a Survey, nodes: &'a [String]) -> impl Iterator<Item = &'a VolumeStandby> {
+    survey.standbys.values().filter(|object| {
+        nodes.contains(&object.spec.standby)
+            && object.primary_lacks_data()
+            && object.protection() != Protection::Copying
+    })
 }
 
 /// `offers` has the sources other than standbys.
@@ -222,6 +232,15 @@ mod tests {
         ] {
             assert_eq!(outcome(words), expected, "{words}");
         }
+    }
+
+    #[test]
+    fn lost_standby_is_named_only_if_its_primary_lacks_the_data() {
+        let mut objects = objects("claim:x:b claim:y:b standby:x:b:a standby:y:b:a");
+        objects.standbys[1].status.primary.get_or_insert_default().is_data_missing = true;
+        let survey = survey(&objects);
+        let nodes = ["a".to_owned()];
+        assert_eq!(Vec::from_iter(irreplaceable_standbys(&survey, &nodes).map(VolumeStandby::name)), ["y"]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::plan::Planned;
 use jiff::Timestamp;
 use kubus_api::host_operation::{LostStatus, Source, SourceKind};
+use kubus_api::standby::{VolumeStandby, VolumeStandbySpec};
 use kubus_host::summary;
 use kubus_proto::duration::human;
 
@@ -64,6 +65,12 @@ pub fn plan(
         ));
     }
     lines
+}
+
+/// For a standby on the lost host whose primary lacks its data.
+pub fn lost_standby(object: &VolumeStandby) -> String {
+    let VolumeStandbySpec { claim, primary, standby, .. } = &object.spec;
+    format!("Warning: {claim} loses its standby on {standby}, which has data that {primary} lacks")
 }
 
 /// `control_plane` is a host that can create a token, and `domains` are the Ingresses' names that resolve to the host.
