@@ -178,17 +178,22 @@ fn reconcile(o: &Observation<'_>, key: &Key) -> Plan {
             };
         let mut group = linked.to_group(&nodes, has_three);
         let shortfalls = placement.describe(&mut group, &linked);
-        for (claimed, member) in linked.claims.iter().zip(&mut group.members) {
+        // All members ask at once, since a reconciliation has only a few rounds of lookups.
+        let mut is_known = true;
+        for (Claimed { volume, .. }, member) in linked.claims.iter().zip(&mut group.members) {
             if group.nodes.get(&member.volume.node).is_none_or(|node| node.down_since.is_some()) {
-                let Some(other) = other_copy(o, &claimed.volume, &mut plan) else { return plan };
-                member.volume.other_copy_time = other.time();
+                let other = other_copy(o, volume, &mut plan);
+                is_known &= other.is_some();
+                member.volume.other_copy_time = other.and_then(|other| other.time());
+            }
+            if contradicts(member) {
+                is_known &= is_current(o, object::name(&volume.metadata), Some(volume), &mut plan);
             }
         }
-        let members = || linked.claims.iter().zip(&group.members);
-        let mut doubtful = members().filter(|(_, member)| contradicts(member)).map(|(claimed, _)| &claimed.volume);
-        if !doubtful.all(|volume| is_current(o, object::name(&volume.metadata), Some(volume), &mut plan)) {
+        if !is_known {
             continue;
         }
+        let members = || linked.claims.iter().zip(&group.members);
         // A cluster of one node has nothing to report, unless it asks for more than the default.
         let is_expected = wants_automatic || (group.failover != Failover::None && nodes.has_several());
         for ((claimed, member), step) in members().zip(kubus_failover::plan(&group, o.now.wall)) {
