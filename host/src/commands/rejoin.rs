@@ -51,6 +51,10 @@ pub fn has_same_ca(token: &JoinToken, home: &Home) -> bool {
 }
 
 async fn is_removed(spec: &ClusterSpec, home: &Home) -> bool {
+    // Just after a boot, this host's own servers may not know of its removal yet.
+    if survey::is_rejected(spec, home, &[]).await {
+        return true;
+    }
     let Ok(bus) = members::connect_to_quorum(home).await else { return survey::is_excluded(home).await };
     let Ok(members) = members::list(&bus).await else { return false };
     let is_joining = spec.awaits_vote || !spec.learners.is_empty();
