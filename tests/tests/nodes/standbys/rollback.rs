@@ -10,12 +10,16 @@ use std::process::Command;
 fn rolled_back_primary_holds_its_pod_until_the_standby_is_adopted() {
     run("rollback", two_hosts(), None, |site| {
         let roles = site.protected()?;
+        let load = site.load(RATE)?;
         let disk = roles.primary.folder.join("volumes.img");
         let snapshot = roles.primary.folder.join("snapshot.img");
+        // A round syncs the new database, which initdb does not.
+        let created = Timestamp::now();
+        serves(site, &load, roles.primary)?;
+        site.eventually("a round with the database", || has_round_after(roles.standby, created))?;
         testbed::cut_power(roles.primary)?;
         command::output(Command::new("cp").arg("--sparse=always").arg(&disk).arg(&snapshot))?;
         testbed::boot(roles.primary)?;
-        let load = site.load(RATE)?;
         serves(site, &load, roles.primary)?;
         let sent = Timestamp::now();
         site.eventually("a round with that row", || has_round_after(roles.standby, sent))?;
